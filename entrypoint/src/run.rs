@@ -16,7 +16,7 @@ use crate::api::metrics::{QdrantMetrics, cloudwatch};
 use crate::api::overview::peers::{PeersFile, Ports};
 use crate::backup::request::BackupRequests;
 use crate::backup::restore::loader::ReplicaLoader;
-use crate::backup::restore_request::Restoring;
+use crate::backup::restore_request::RestoreRequests;
 use crate::backup::serve_file::FileServer;
 use crate::backup::{BackupStore, RestoreSources};
 use crate::cli::{self, EX_UNAVAILABLE, Next};
@@ -52,8 +52,8 @@ const LIVENESS_FLOOR: Duration = Duration::from_secs(60);
 
 /// Runs the program and returns its exit code. `args` excludes the program name.
 pub fn main(args: Vec<OsString>) -> u8 {
-    crate::platform::heap::share();
-    if let Err(error) = crate::platform::descriptors::take_all() {
+    crate::platform::heap::use_single_arena();
+    if let Err(error) = crate::platform::descriptors::raise_limit() {
         eprintln!("entrypoint: cannot raise the open file limit: {error}");
     }
     let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -148,7 +148,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     qdrant::check_ports(&config).context("Qdrant cannot listen on its ports")?;
     let disk = Disk::open(config.qdrant.storage_path.clone())
         .context("cannot open the storage directory")?;
-    let held = disk.hold(&identity.task, DISK_LOCK_TIMEOUT).await;
+    let held = disk.lock(&identity.task, DISK_LOCK_TIMEOUT).await;
     let held = held.context("cannot lock the storage directory")?;
     disk.belongs_to(&identity.task)
         .context("cannot check which task owns the storage directory")?;
@@ -157,8 +157,8 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let backup_store = BackupStore::of(&config, Arc::clone(&place));
     let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
-    let mut ledger = StoreRecords::new(store, identity.task.as_str().into());
-    let tls = Tls::prepare(&config, identity.address, &mut ledger).await;
+    let mut store_records = StoreRecords::new(store, identity.task.as_str().into());
+    let tls = Tls::prepare(&config, identity.address, &mut store_records).await;
     let tls = tls.context("cannot set up TLS")?;
     let ours = Qdrant::new(&config, identity.address, tls.clone());
     let mut ours = ours.context("cannot set up Qdrant")?;
@@ -166,7 +166,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let between = tls.as_ref().and_then(Tls::between_tasks);
     let observer = Observer::new(&config, identity.address, ours.client(), between);
     let observer = observer.context("cannot set up peer discovery")?;
-    announce(&config, &identity, &ledger);
+    announce(&config, &identity, &store_records);
     let at = SocketAddr::new(config.bind, config.control_port);
     let listener = control_port::bind(at)
         .await
@@ -183,9 +183,9 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let qdrant_client = ours.client().clone();
     let waiting_tasks = WaitingTasks::default();
     let file_server = FileServer::new(backup_store.clone());
-    let asking = BackupRequests::new(&config, ours.client().clone());
+    let backup_requests = BackupRequests::new(&config, ours.client().clone());
     let sources = RestoreSources::new(&config, backup_store.clone());
-    let restoring = Restoring::new(&config, ours.client().clone(), sources.clone());
+    let restore_requests = RestoreRequests::new(&config, ours.client().clone(), sources.clone());
     let suspension = ours.suspension().clone();
     let wakefulness = Wakefulness::watch(long_sleep(&config), move || suspension.woken())
         .context("cannot start the thread that detects process freezes")?;
@@ -193,7 +193,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         config: Arc::clone(&config),
         identity,
         disk,
-        ledger,
+        store_records,
         qdrant: ours,
         observer,
         stop_budget: budget,
@@ -218,10 +218,10 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
             config.control_port,
             config.qdrant.api_key.clone(),
         ),
-        asking,
-        restoring,
+        backup_requests,
+        restore_requests,
         sources,
-        watching: control_port::Watching {
+        monitoring: control_port::Monitoring {
             read_only_key: config.qdrant.read_only_api_key.clone(),
             canary,
             qdrant: QdrantMetrics::new(qdrant_client.clone()),
@@ -233,7 +233,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let namespace = config.cloudwatch_namespace.clone();
     tokio::spawn(cloudwatch::run(board.clone(), config.cloudwatch, namespace));
     let peers_file = PeersFile::new(records, board.clone(), ports);
-    leader::spawn(&task.posts.subscribe(), move || peers_file.clone()).detach();
+    leader::spawn(&task.leadership.subscribe(), move || peers_file.clone()).detach();
     let liveness_timeout = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
     tokio::spawn(async move {
         let served = control_port::serve(
@@ -259,7 +259,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
 /// task, so every deployment would block until an operator intervenes.
 fn protection(config: &Config, http: Wire) -> Option<ProtectionKeeper> {
     let (Auto::Auto, RepairMode::Act, Some(agent)) =
-        (config.protection, config.heal, &config.agent_uri)
+        (config.protection, config.repair_mode, &config.agent_uri)
     else {
         return None;
     };
@@ -267,7 +267,7 @@ fn protection(config: &Config, http: Wire) -> Option<ProtectionKeeper> {
     Some(ProtectionKeeper::start(endpoint, config.protection_minutes))
 }
 
-fn announce(config: &Config, identity: &Identity, ledger: &StoreRecords) {
+fn announce(config: &Config, identity: &Identity, store_records: &StoreRecords) {
     tracing::info!(
         event = events::STARTED,
         version = env!("CARGO_PKG_VERSION"),
@@ -277,7 +277,7 @@ fn announce(config: &Config, identity: &Identity, ledger: &StoreRecords) {
         zone = identity.zone,
         revision = identity.revision,
         cluster_size = config.cluster_size,
-        store = ledger.place(),
+        store = store_records.place(),
         qdrant = %config.qdrant_bin.display(),
         "Starting task {} at {}{}",
         identity.task,

@@ -217,13 +217,13 @@ pub enum Probe {
     },
     /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
     /// service or a malformed response. Holds a description.
-    Opaque(String),
+    Inconclusive(String),
     /// The probe failed for a local reason, so nothing is known about the address, not even that it is unreachable.
     /// Holds the error message.
-    Unasked(String),
+    NotProbed(String),
     /// No port responded. Also used if only a stale record names the address and the response proves that no
     /// entrypoint runs there.
-    Silent,
+    Unreachable,
 }
 
 /// The state of the local Qdrant process.
@@ -236,7 +236,7 @@ pub enum Child {
     /// Not running, and may be started.
     Stopped,
     /// Not running, and the restart backoff has not elapsed. Holds a description of the last exit.
-    Resting(String),
+    Backoff(String),
     /// Running, with the status from its REST API. The status is unknown while Qdrant loads or joins.
     Running(Observed<Qdrant>),
 }

@@ -9,7 +9,7 @@ use planner::names::{CollectionName, ShardId};
 use planner::observation::{Child, Disk, Dns, Observation, Probe, Qdrant};
 use planner::observed::Observed;
 use planner::records::{DataLabel, FORMAT, NodeDetails, NodeReport, NodeState, Stage};
-use planner::repair::cluster_view::{Collection, Copy, CopyState, Shard};
+use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
 use planner::settings::{ELECTION, Settings};
 use planner::shutdown::final_backup::of_several::{
     ClosedNode, Participants, SharedBackupDecision as Last, SharedBackupWaits, SharedShutdown,
@@ -165,18 +165,18 @@ impl Scene {
 
     /// Sets the replicas of shard `c/0`, each as a peer id and whether it is Active.
     fn copies(&mut self, factor: u32, copies: &[(u64, bool)]) {
-        let copy = |active| Copy {
+        let copy = |active| Replica {
             state: match active {
-                true => CopyState::Active,
-                false => CopyState::Other("Dead".to_owned()),
+                true => ReplicaState::Active,
+                false => ReplicaState::Other("Dead".to_owned()),
             },
             bytes: None,
-            unwell: Duration::ZERO,
-            lacks: None,
+            inactive_for: Duration::ZERO,
+            missing_data: None,
         };
         let shard = Shard {
             key: None,
-            copies: copies
+            replicas: copies
                 .iter()
                 .map(|(peer, active)| (PeerId(*peer), copy(*active)))
                 .collect(),
@@ -719,8 +719,8 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
 #[test]
 fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
     for probe in [
-        Probe::Opaque("an open port".to_owned()),
-        Probe::Unasked("no socket".to_owned()),
+        Probe::Inconclusive("an open port".to_owned()),
+        Probe::NotProbed("no socket".to_owned()),
     ] {
         let mut scene = shut();
         scene.seen.peers.insert(address(3), probe);

@@ -19,11 +19,11 @@ use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub(crate) use self::overview_routes::Watching;
+pub(crate) use self::overview_routes::Monitoring;
 use crate::api::grpc_health;
-use crate::backup::request::{self, BackupRequests, NotTaken};
+use crate::backup::request::{self, BackupRequests, RequestError};
 use crate::backup::restore::loader::{self, LoadRequest, ReplicaLoader};
-use crate::backup::restore_request::{self, Restoring};
+use crate::backup::restore_request::{self, RestoreRequests};
 use crate::backup::serve_file::{self, FileServer};
 use crate::backup::{RestoreSources, serve_other_store};
 use crate::config::Secret;
@@ -33,12 +33,12 @@ use crate::platform::tls::{Port, Tls};
 use crate::repair::content::digest;
 use crate::runtime::pause;
 use crate::runtime::pause::PauseError;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// State shared by all handlers.
 #[derive(Clone)]
 struct Shared {
-    board: watch::Receiver<Board>,
+    board: watch::Receiver<SharedStatus>,
     keys: Arc<[Secret]>,
     liveness_timeout: Duration,
     /// The client for the local Qdrant.
@@ -57,27 +57,27 @@ pub(crate) struct BackupHandles {
     /// Loads this task's replicas during a restore.
     pub loader: ReplicaLoader,
     /// Accepts requests for manual backups.
-    pub asking: BackupRequests,
+    pub backup_requests: BackupRequests,
     /// Accepts restore requests.
-    pub restoring: Restoring,
+    pub restore_requests: RestoreRequests,
     /// Opens another cluster's store for a restore.
     pub sources: RestoreSources,
     /// State for the monitoring routes.
-    pub watching: Watching,
+    pub monitoring: Monitoring,
 }
 
 /// Serves the control port until the process exits. `keys` are Qdrant's API keys; if there are none, `/v1` requires
 /// no authentication, just like Qdrant.
 pub(crate) async fn serve(
     listener: TcpListener,
-    board: watch::Receiver<Board>,
+    board: watch::Receiver<SharedStatus>,
     keys: Vec<Secret>,
     liveness_timeout: Duration,
     qdrant: Client,
     waiting_tasks: WaitingTasks,
     backups: BackupHandles,
 ) -> std::io::Result<()> {
-    let tls = backups.watching.tls.clone();
+    let tls = backups.monitoring.tls.clone();
     let connections = Connections {
         connect: overview_routes::FORWARD_TIMEOUT,
         idle: liveness_timeout,
@@ -158,7 +158,7 @@ async fn authorize(State(shared): State<Shared>, request: Request, next: Next) -
 
 /// Read-only routes also accept Qdrant's read-only key.
 async fn authorize_to_read(State(shared): State<Shared>, request: Request, next: Next) -> Response {
-    let reader = shared.backups.watching.read_only_key.as_ref();
+    let reader = shared.backups.monitoring.read_only_key.as_ref();
     match is_allowed(&shared, request.headers(), reader) {
         true => next.run(request).await,
         false => refusal(
@@ -304,7 +304,7 @@ async fn end_pause(State(shared): State<Shared>) -> (StatusCode, String) {
 
 fn refused(error: &PauseError) -> (StatusCode, String) {
     let code = match error {
-        PauseError::Bad(_) => StatusCode::BAD_REQUEST,
+        PauseError::Invalid(_) => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     (code, format!("{}\n", crate::log::chain(error)))
@@ -319,7 +319,7 @@ struct HelloQuery {
 
 async fn report(State(shared): State<Shared>, Query(query): Query<HelloQuery>) -> Response {
     if let Some(address) = query.waits {
-        shared.waiting_tasks.ask_port(address);
+        shared.waiting_tasks.record(address);
     }
     Json(shared.board.borrow().report()).into_response()
 }
@@ -328,7 +328,7 @@ async fn request_backup(
     State(shared): State<Shared>,
     Json(requested): Json<request::RequestedBackup>,
 ) -> Response {
-    match shared.backups.asking.take(requested).await {
+    match shared.backups.backup_requests.take(requested).await {
         Ok(record) => {
             let (by, token) = (&record.by, &record.token);
             tracing::info!(event = events::BACKUP_ASKED, %token, "{by} requested {}", request::what(&record.scope));
@@ -339,13 +339,13 @@ async fn request_backup(
 }
 
 async fn requested_backup(State(shared): State<Shared>) -> Response {
-    match shared.backups.asking.waiting().await {
+    match shared.backups.backup_requests.waiting().await {
         Ok(record) => Json(record).into_response(),
         Err(error) => not_taken(&error),
     }
 }
 
-fn not_taken(error: &NotTaken) -> Response {
+fn not_taken(error: &RequestError) -> Response {
     (error.code(), format!("{}\n", crate::log::chain(error))).into_response()
 }
 
@@ -356,13 +356,13 @@ async fn ask_restore(
     let dry_run = ask.dry_run;
     let here = {
         let status = &shared.board.borrow().status;
-        restore_request::Here {
+        restore_request::LocalView {
             store: status.store_id.clone(),
             oldest_qdrant: status.oldest_qdrant.clone(),
             outdated_member: status.outdated_member.clone(),
         }
     };
-    match shared.backups.restoring.take(ask, here).await {
+    match shared.backups.restore_requests.take(ask, here).await {
         Ok(taken) if dry_run => Json(taken).into_response(),
         Ok(taken) => {
             tracing::info!(event = events::RESTORE_ASKED, "{}", taken.summary());
@@ -376,7 +376,7 @@ async fn cancel_restore(
     State(shared): State<Shared>,
     Json(by): Json<restore_request::CallOff>,
 ) -> Response {
-    match shared.backups.restoring.call_off(&by.owner).await {
+    match shared.backups.restore_requests.call_off(&by.owner).await {
         Ok(job) => {
             tracing::info!(
                 event = events::RESTORE_ASKED,
@@ -390,19 +390,19 @@ async fn cancel_restore(
 }
 
 async fn restores(State(shared): State<Shared>) -> Response {
-    match shared.backups.restoring.progress().await {
+    match shared.backups.restore_requests.progress().await {
         Ok(progress) => Json(progress).into_response(),
         Err(error) => no_restore(&error),
     }
 }
 
-fn no_restore(error: &restore_request::NotTaken) -> Response {
+fn no_restore(error: &restore_request::RequestError) -> Response {
     (error.code(), format!("{}\n", crate::log::chain(error))).into_response()
 }
 
 /// Serves a backup file. The path is not percent-decoded, because valid file names never need encoding.
 async fn backup_file(State(shared): State<Shared>, uri: Uri) -> Response {
-    shared.backups.file_server.lend(uri.path()).await
+    shared.backups.file_server.serve(uri.path()).await
 }
 
 async fn other_store_file(State(shared): State<Shared>, asked: Uri) -> Response {

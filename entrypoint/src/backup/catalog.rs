@@ -258,7 +258,7 @@ impl BackupCatalog {
     }
 
     /// Marks a backup as in use by a restore, which protects it from deletion.
-    pub(crate) fn lend(&mut self, backup: BackupId) {
+    pub(crate) fn mark_in_use(&mut self, backup: BackupId) {
         for seen in self.seen.iter_mut().filter(|seen| seen.id == backup) {
             seen.restoring = true;
         }

@@ -44,7 +44,7 @@ impl ClusterSettings {
         for (name, collection) in view.known() {
             for (id, shard) in &collection.shards {
                 let live_replicas = shard
-                    .copies
+                    .replicas
                     .iter()
                     .filter(|(peer, replica)| replica.is_active() && view.alive(**peer))
                     .count();

@@ -8,16 +8,16 @@ use planner::repair::cluster_view::ClusterView;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use crate::runtime::cluster::clocks::Clocks;
+use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::Leadership;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// The store ID and generation of this task's cluster, as last published by the reconcile loop.
 ///
 /// # Errors
 /// Fails if either is not known yet.
-pub(crate) fn place(board: &channel::Sender<Board>) -> Result<(StoreId, GenerationId)> {
+pub(crate) fn place(board: &channel::Sender<SharedStatus>) -> Result<(StoreId, GenerationId)> {
     let (store, generation) = {
         let status = &board.borrow().status;
         (status.store_id.clone(), status.generation.clone())
@@ -35,14 +35,14 @@ pub(crate) fn place(board: &channel::Sender<Board>) -> Result<(StoreId, Generati
 /// `expected_generation`.
 pub(crate) async fn survey(
     client: &Client,
-    board: &channel::Sender<Board>,
+    board: &channel::Sender<SharedStatus>,
     leadership: &Leadership,
     expected_generation: &GenerationId,
 ) -> Result<ClusterView> {
     let leader = leadership.borrow().clone();
     let leader = leader.context("this node is not the Raft leader")?;
     let surveyed =
-        observe_cluster::survey(client, &leader, &Clocks::default(), Duration::ZERO).await;
+        observe_cluster::survey(client, &leader, &Timers::default(), Duration::ZERO).await;
     let (view, _) = surveyed?;
     let generation = board.borrow().status.generation.clone();
     match generation.as_ref() == Some(expected_generation) {

@@ -61,7 +61,7 @@ pub enum FileError {
     #[error(
         "backup file {path} already exists and is not overwritten; it is used only if it has a part record"
     )]
-    AlreadyThere {
+    AlreadyExists {
         /// The file's path in the store.
         path: String,
     },
@@ -156,7 +156,7 @@ impl From<Stuck> for FileError {
 impl From<StoreError> for FileError {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::AlreadyThere { path } => Self::AlreadyThere { path },
+            StoreError::AlreadyExists { path } => Self::AlreadyExists { path },
             other => Self::Store(other),
         }
     }

@@ -31,7 +31,7 @@ use super::worker::{BackupCall, BackupWorker};
 use super::{BackupStore, now};
 use crate::events;
 use crate::runtime::cluster::observe_cluster;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use crate::store::Created;
 
 /// The delay before a failed request to Qdrant is retried.
@@ -53,7 +53,7 @@ pub(crate) struct FinalBackup {
     pub peer: PeerId,
     pub party: Party,
     /// The published status, from which the other tasks learn the ID of the running backup.
-    pub board: channel::Sender<Board>,
+    pub board: channel::Sender<SharedStatus>,
     /// Unless it is `Together`, other nodes cannot reach the local Qdrant, and this task uploads its replicas inline.
     pub way: FinalBackupWay,
     /// The data label on this task's disk, which names the store and generation.
@@ -126,7 +126,7 @@ impl FinalBackup {
             peer: self.peer,
         };
         if self.way != FinalBackupWay::Together {
-            worker.take_all(&call).await;
+            worker.upload_all(&call).await;
         }
         let mut parts = Vec::new();
         loop {
@@ -163,7 +163,7 @@ impl FinalBackup {
     /// Builds a cluster view from the participating nodes and all replicas known to the local Qdrant.
     async fn view(&self) -> Result<ClusterView> {
         let collections = loop {
-            let collections = observe_cluster::copies(&self.client).await;
+            let collections = observe_cluster::read_replicas(&self.client).await;
             let all = match self.way {
                 FinalBackupWay::Alone => final_backup::all_here(&collections, self.peer),
                 FinalBackupWay::Together | FinalBackupWay::Unmoved => {
@@ -187,12 +187,12 @@ impl FinalBackup {
                 repository: node.repository,
                 ..NodeDetails::default()
             };
-            crate::runtime::cluster::ourselves(&node.task, None, &node.uri, details)
+            crate::runtime::cluster::local_peer(&node.task, None, &node.uri, details)
         };
         let peers = self.party.iter();
         let peers = peers.map(|(peer, node)| (*peer, as_peer(node)));
         Ok(ClusterView {
-            us: self.peer,
+            local_peer: self.peer,
             commits: Observed::Unknown("not checked during the final backup".to_owned()),
             paused: None,
             wanted_tasks: None,

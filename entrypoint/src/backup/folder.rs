@@ -84,7 +84,7 @@ impl BackupStore {
     }
 
     async fn is_empty(&self, backup: BackupId) -> Observed<bool> {
-        match self.some(backup, 1).await {
+        match self.entries_up_to(backup, 1).await {
             Ok(listing) => Observed::Known(listing.ours.is_empty() && listing.foreign.is_empty()),
             Err(error) => Observed::Unknown(chain(&error)),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch as channel;
 
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// How long to allow for a committed entry to be applied. Qdrant reports the commit index slightly earlier.
 const APPLIED: Duration = Duration::from_secs(3);
@@ -19,7 +19,7 @@ pub(super) struct Idle {
 
 impl Idle {
     /// Whether Raft has committed nothing since [`Idle::found_nothing`], as last seen by the reconcile loop.
-    pub(super) fn lasts(&mut self, board: &channel::Sender<Board>) -> bool {
+    pub(super) fn lasts(&mut self, board: &channel::Sender<SharedStatus>) -> bool {
         let raft = board.borrow().status.seen.raft.clone();
         let settled = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
         self.asking_at = settled.map(|raft| raft.commit);

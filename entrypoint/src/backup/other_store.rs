@@ -64,7 +64,7 @@ impl RestoreSources {
     /// Does no I/O. An invalid `url` is not repeated in the error, because it may hold credentials.
     pub(super) fn open(&self, url: &str) -> Result<OtherStore, Refusal> {
         let url: StoreUrl = url.parse().map_err(|why| {
-            Refusal::Bad(format!(
+            Refusal::Invalid(format!(
                 "--from is invalid: {why}; give an absolute path or s3://bucket/prefix"
             ))
         })?;
@@ -73,7 +73,7 @@ impl RestoreSources {
             Some((cached, _)) if cached.url == url => cached.clone(),
             _ => {
                 let store = store::open_read_only(&url, &self.aws)
-                    .map_err(|error| Refusal::InTheWay(chain(&error)))?;
+                    .map_err(|error| Refusal::Conflict(chain(&error)))?;
                 OtherStore {
                     url,
                     own_url: self.own.describe().to_owned(),
@@ -146,6 +146,6 @@ impl OtherStore {
             }
             Err(error) => return Err(Refusal::Unread(chain(&error))),
         };
-        Err(Refusal::InTheWay(why.to_owned()))
+        Err(Refusal::Conflict(why.to_owned()))
     }
 }

@@ -196,7 +196,7 @@ impl Pruner {
         let left = self.backup_store.clear(backup.id, older).await?;
         // Remove directories only for an empty backup folder: a real backup may be receiving a verification record.
         if left == 0 && backup.state == BackupState::Bare {
-            self.backup_store.fold(backup.id).await?;
+            self.backup_store.remove_empty_folders(backup.id).await?;
         }
         Ok(left == 0)
     }
@@ -253,7 +253,7 @@ impl Pruner {
             .backup_store
             .clear(backup, settles_after(self.settings.interval));
         let left = left.await?;
-        self.backup_store.fold(backup).await?;
+        self.backup_store.remove_empty_folders(backup).await?;
         if left > 0 || !settled {
             return Ok(true);
         }
@@ -274,7 +274,7 @@ impl Pruner {
 
     /// Lists a batch of the backup's recognised files, and returns whether the listing is complete.
     async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupEntry>, bool)> {
-        let inside = self.backup_store.some(backup, BATCH).await?;
+        let inside = self.backup_store.entries_up_to(backup, BATCH).await?;
         let ours = inside.ours.into_iter().map(|(entry, _)| entry);
         Ok((ours.collect(), inside.complete))
     }

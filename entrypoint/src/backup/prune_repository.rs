@@ -53,7 +53,7 @@ impl RepositoryPruning {
 
     /// Starts a prune if one is due, or collects the result of a running one. The error explains why pruning failed or
     /// is blocked. `is_put_off` receives how long the prune has been due, and may postpone it.
-    pub(super) async fn look(
+    pub(super) async fn poll(
         &mut self,
         backups: &[KnownBackup],
         is_put_off: impl FnOnce(Duration) -> bool,

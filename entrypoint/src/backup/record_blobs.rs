@@ -29,7 +29,7 @@ pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Creat
     let Err(failed) = write(store, key, bytes) else {
         return Ok(Created::Ours);
     };
-    let taken = matches!(failed, StoreError::AlreadyThere { .. });
+    let taken = matches!(failed, StoreError::AlreadyExists { .. });
     if !taken && !failed.is_unclear() {
         return Err(failed);
     }

@@ -92,7 +92,7 @@ impl BackupRepository {
     pub(super) fn existing(&self) -> Result<Option<Arc<Repository>>, StoreError> {
         let config = key(Kind::Config, Id([0; 32]))?;
         let index = Prefix::new(format!("{FOLDER}/{}", Kind::Index.folder()))?;
-        let mut exists = self.store.shows(&config)?;
+        let mut exists = self.store.is_listed(&config)?;
         if !exists {
             // A repository that has lost only its config file still has index files.
             self.store.blobs(&index, &mut |_| {
@@ -331,7 +331,7 @@ impl Files for StoreFiles {
         }
         match self.create(&key, bytes) {
             // Another task has just written the same bytes.
-            Err(StoreError::AlreadyThere { .. }) => Ok(()),
+            Err(StoreError::AlreadyExists { .. }) => Ok(()),
             created => Ok(created?),
         }
     }

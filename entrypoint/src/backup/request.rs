@@ -64,10 +64,10 @@ pub(crate) enum StoredRequest {
 
 /// Why a backup request was rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotTaken {
+pub(crate) enum RequestError {
     /// The request is invalid.
     #[error("{0}")]
-    Bad(&'static str),
+    Invalid(&'static str),
     /// Backups are disabled.
     #[error("{0}")]
     Off(&'static str),
@@ -97,11 +97,11 @@ pub(crate) enum NotTaken {
     Metadata(#[from] MetadataError),
 }
 
-impl NotTaken {
+impl RequestError {
     /// The HTTP status that the control port returns for this error.
     pub(crate) fn code(&self) -> StatusCode {
         match self {
-            Self::Bad(_) => StatusCode::BAD_REQUEST,
+            Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::NoCollection(_) => StatusCode::NOT_FOUND,
             Self::Off(_)
             | Self::Paused { .. }
@@ -131,7 +131,7 @@ pub(crate) struct BackupRequests {
 impl BackupRequests {
     /// `qdrant` connects to the local Qdrant.
     pub(crate) fn new(config: &Config, qdrant: Client) -> Self {
-        let off = match (config.backups, config.heal) {
+        let off = match (config.backups, config.repair_mode) {
             (BackupInterval::Off, _) => {
                 Some("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")
             }
@@ -145,32 +145,32 @@ impl BackupRequests {
     ///
     /// # Errors
     /// Fails if no backup could result, another request is pending, or the write cannot be confirmed.
-    pub(crate) async fn take(&self, request: RequestedBackup) -> Result<Record, NotTaken> {
+    pub(crate) async fn take(&self, request: RequestedBackup) -> Result<Record, RequestError> {
         let by = request.owner.trim();
         if by.is_empty() {
-            return Err(NotTaken::Bad("a manual backup needs an owner"));
+            return Err(RequestError::Invalid("a manual backup needs an owner"));
         }
         if by.len() > LONGEST_NAME {
-            return Err(NotTaken::Bad(
+            return Err(RequestError::Invalid(
                 "the owner of a backup must be at most 200 bytes long",
             ));
         }
         if let Some(why) = self.off {
-            return Err(NotTaken::Off(why));
+            return Err(RequestError::Off(why));
         }
-        let at = now().ok_or(NotTaken::Clock)?;
+        let at = now().ok_or(RequestError::Clock)?;
         if let Some(pause) = pause::read(&self.qdrant).await? {
-            return Err(NotTaken::Paused {
+            return Err(RequestError::Paused {
                 owner: pause.owner,
                 reason: pause.reason,
             });
         }
         let collections = self.qdrant.collections().await.map_err(Box::new)?;
         let scope = match request.collection {
-            None if collections.is_empty() => return Err(NotTaken::Empty),
+            None if collections.is_empty() => return Err(RequestError::Empty),
             None => BackupScope::All,
             Some(name) if collections.contains(&name.0) => BackupScope::One(name),
-            Some(name) => return Err(NotTaken::NoCollection(name)),
+            Some(name) => return Err(RequestError::NoCollection(name)),
         };
         may_replace(read(&self.qdrant).await?, at)?;
         let record = Record {
@@ -191,27 +191,27 @@ impl BackupRequests {
     }
 
     /// Reads the pending request, if any.
-    pub(crate) async fn waiting(&self) -> Result<Option<Record>, NotTaken> {
+    pub(crate) async fn waiting(&self) -> Result<Option<Record>, RequestError> {
         match read(&self.qdrant).await? {
             StoredRequest::Nothing => Ok(None),
             StoredRequest::Request(request) => Ok(Some(request.into())),
-            StoredRequest::Refused(why) => Err(NotTaken::Refused(why)),
+            StoredRequest::Refused(why) => Err(RequestError::Refused(why)),
         }
     }
 }
 
-fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), NotTaken> {
+fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
     match stored {
         StoredRequest::Request(request) if age(request.at, now) < HOLDS_PLACE_FOR => {
             Err(pending(request))
         }
-        StoredRequest::Refused(why) => Err(NotTaken::Refused(why)),
+        StoredRequest::Refused(why) => Err(RequestError::Refused(why)),
         StoredRequest::Nothing | StoredRequest::Request(_) => Ok(()),
     }
 }
 
-fn pending(request: BackupRequest) -> NotTaken {
-    NotTaken::Pending {
+fn pending(request: BackupRequest) -> RequestError {
+    RequestError::Pending {
         by: request.asked.by,
         scope: request.scope,
         at: request.at,

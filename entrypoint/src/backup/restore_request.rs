@@ -105,16 +105,16 @@ pub struct Progress {
 
 /// Why a restore request was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum NotTaken {
+pub enum RequestError {
     /// The request is invalid.
     #[error("{0}")]
-    Bad(String),
+    Invalid(String),
     /// The backup, collection or job does not exist.
     #[error("{0}")]
     NotFound(String),
     /// The request conflicts with the current state.
     #[error("{0}")]
-    InTheWay(String),
+    Conflict(String),
     /// Required state is temporarily unreadable.
     #[error("{0}")]
     Unread(String),
@@ -126,13 +126,13 @@ pub enum NotTaken {
     Metadata(#[from] MetadataError),
 }
 
-impl NotTaken {
+impl RequestError {
     /// The HTTP status that the control port returns.
     pub(crate) fn code(&self) -> StatusCode {
         match self {
-            Self::Bad(_) => StatusCode::BAD_REQUEST,
+            Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::InTheWay(_) => StatusCode::CONFLICT,
+            Self::Conflict(_) => StatusCode::CONFLICT,
             Self::Unread(_) | Self::Qdrant(_) | Self::Metadata(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
@@ -140,26 +140,26 @@ impl NotTaken {
     }
 }
 
-fn bad<T>(why: impl Into<String>) -> Result<T, NotTaken> {
-    Err(NotTaken::Bad(why.into()))
+fn bad<T>(why: impl Into<String>) -> Result<T, RequestError> {
+    Err(RequestError::Invalid(why.into()))
 }
 
-fn conflict<T>(why: impl Into<String>) -> Result<T, NotTaken> {
-    Err(NotTaken::InTheWay(why.into()))
+fn conflict<T>(why: impl Into<String>) -> Result<T, RequestError> {
+    Err(RequestError::Conflict(why.into()))
 }
 
-impl From<Refusal> for NotTaken {
+impl From<Refusal> for RequestError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Bad(why) => Self::Bad(why),
+            Refusal::Invalid(why) => Self::Invalid(why),
             Refusal::NotFound(why) => Self::NotFound(why),
-            Refusal::InTheWay(why) => Self::InTheWay(why),
+            Refusal::Conflict(why) => Self::Conflict(why),
             Refusal::Unread(why) => Self::Unread(why),
         }
     }
 }
 
-impl From<qdrant_api::Error> for NotTaken {
+impl From<qdrant_api::Error> for RequestError {
     fn from(error: qdrant_api::Error) -> Self {
         Self::Qdrant(Box::new(error))
     }
@@ -167,7 +167,7 @@ impl From<qdrant_api::Error> for NotTaken {
 
 /// This task's view of the cluster.
 #[derive(Clone, Debug)]
-pub struct Here {
+pub struct LocalView {
     /// The store's identity, once it has been read.
     pub store: Option<StoreId>,
     /// The oldest Qdrant version among the members.
@@ -178,7 +178,7 @@ pub struct Here {
 
 /// Handles restore requests for the control port.
 #[derive(Clone)]
-pub struct Restoring {
+pub struct RestoreRequests {
     qdrant: Client,
     backup_store: BackupStore,
     sources: RestoreSources,
@@ -186,14 +186,14 @@ pub struct Restoring {
     url_recovery: bool,
 }
 
-impl Restoring {
+impl RestoreRequests {
     /// Creates a handler that uses the local Qdrant and the backups in `sources`.
     pub fn new(config: &Config, qdrant: Client, sources: RestoreSources) -> Self {
         Self {
             qdrant,
             backup_store: sources.own().clone(),
             sources,
-            dry_run: config.heal == RepairMode::DryRun,
+            dry_run: config.repair_mode == RepairMode::DryRun,
             url_recovery: config.qdrant.url_recovery,
         }
     }
@@ -202,7 +202,7 @@ impl Restoring {
     ///
     /// # Errors
     /// The request is invalid or conflicts with the current state, or the result of the write is unknown.
-    pub async fn take(&self, ask: Ask, here: Here) -> Result<Taken, NotTaken> {
+    pub async fn take(&self, ask: Ask, here: LocalView) -> Result<Taken, RequestError> {
         let by = owner(&ask.owner)?;
         ask.makes_sense()?;
         if self.dry_run && !ask.dry_run {
@@ -214,7 +214,8 @@ impl Restoring {
                 "paused by {owner}: {reason}; run `entrypoint resume` first"
             ));
         }
-        let at = now().ok_or_else(|| NotTaken::Unread("system time is out of range".to_owned()))?;
+        let at =
+            now().ok_or_else(|| RequestError::Unread("system time is out of range".to_owned()))?;
         let everything = metadata::RESTORE.read(&self.qdrant).await?;
         if let Some(record) = everything.filter(|record| !record.finished) {
             return self.decide(&ask, record, &here, by, at).await;
@@ -270,7 +271,7 @@ impl Restoring {
         Ok(Taken::Job(job))
     }
 
-    async fn existing(&self) -> Result<ExistingCollections, NotTaken> {
+    async fn existing(&self) -> Result<ExistingCollections, RequestError> {
         let identities = self.qdrant.collection_identities().await?.into_iter();
         let aliases = self.qdrant.aliases().await?.into_iter();
         Ok(ExistingCollections {
@@ -293,10 +294,10 @@ impl Restoring {
         &self,
         ask: &Ask,
         record: RestoreProgress,
-        here: &Here,
+        here: &LocalView,
         by: String,
         at: Utc,
-    ) -> Result<Taken, NotTaken> {
+    ) -> Result<Taken, RequestError> {
         let beside = ask.collection.is_some() || ask.switch || ask.replace;
         let what = match (ask.backup, ask.accept_loss) {
             (Some(backup), false) if !beside => DecidedRestore::Use(backup),
@@ -356,7 +357,7 @@ impl Restoring {
         decision.lost = match catalog {
             Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),
             // The store may be gone for good, so do not wait for it. Report the losses that the restore record shows.
-            Err(NotTaken::Unread(why)) => {
+            Err(RequestError::Unread(why)) => {
                 tracing::warn!(
                     "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
                 );
@@ -379,7 +380,7 @@ impl Restoring {
         &self,
         ask: &Ask,
         decision: RestoreDecision,
-    ) -> Result<Taken, NotTaken> {
+    ) -> Result<Taken, RequestError> {
         if !ask.dry_run {
             metadata::RESTORE_DECISION
                 .write(&self.qdrant, &decision)
@@ -393,14 +394,14 @@ impl Restoring {
     async fn accept_earlier_loss(
         &self,
         ask: &Ask,
-        here: &Here,
+        here: &LocalView,
         by: String,
         at: Utc,
-    ) -> Result<Taken, NotTaken> {
+    ) -> Result<Taken, RequestError> {
         self.catch_up().await?;
         let formed = metadata::CLUSTER_IDENTITY.read(&self.qdrant).await?;
-        let formed =
-            formed.ok_or_else(|| NotTaken::Unread("the cluster has not formed yet".to_owned()))?;
+        let formed = formed
+            .ok_or_else(|| RequestError::Unread("the cluster has not formed yet".to_owned()))?;
         let lost = unexplained_losses(self.backups(here).await?.seen());
         if lost.is_empty() {
             return conflict(
@@ -422,12 +423,12 @@ impl Restoring {
     ///
     /// # Errors
     /// No manual restore is running, or the result of the write is unknown.
-    pub async fn call_off(&self, by: &str) -> Result<RestoreJob, NotTaken> {
+    pub async fn call_off(&self, by: &str) -> Result<RestoreJob, RequestError> {
         let by = owner(by)?;
-        let none = || NotTaken::NotFound("no manual restore is running".to_owned());
+        let none = || RequestError::NotFound("no manual restore is running".to_owned());
         self.catch_up().await?;
         let job = self.job().await?.ok_or_else(none)?;
-        let after = job::called_off(&job, &by).map_err(|_| none())?;
+        let after = job::cancelled(&job, &by).map_err(|_| none())?;
         metadata::RESTORE_JOB.write(&self.qdrant, &after).await?;
         let now = self.job().await?.filter(|now| now.token == after.token);
         match now {
@@ -440,23 +441,23 @@ impl Restoring {
     }
 
     /// Waits until the local Qdrant has applied all committed entries, so that the next read is not stale.
-    async fn catch_up(&self) -> Result<(), NotTaken> {
+    async fn catch_up(&self) -> Result<(), RequestError> {
         let probed = probe_commit(&self.qdrant).await;
-        probed.map_err(|error| NotTaken::Unread(chain(&error)))
+        probed.map_err(|error| RequestError::Unread(chain(&error)))
     }
 
     /// Returns the progress of disaster recovery and of the latest manual restore.
     ///
     /// # Errors
     /// A record is unreadable.
-    pub async fn progress(&self) -> Result<Progress, NotTaken> {
+    pub async fn progress(&self) -> Result<Progress, RequestError> {
         Ok(Progress {
             everything: metadata::RESTORE.read(&self.qdrant).await?,
             job: self.job().await?,
         })
     }
 
-    async fn job(&self) -> Result<Option<RestoreJob>, NotTaken> {
+    async fn job(&self) -> Result<Option<RestoreJob>, RequestError> {
         match metadata::RESTORE_JOB.read(&self.qdrant).await {
             Err(invalid @ MetadataError::Invalid { .. }) => conflict(invalid.to_string()),
             read => Ok(read?),
@@ -467,9 +468,9 @@ impl Restoring {
     async fn manifest(
         &self,
         ask: &Ask,
-        here: &Here,
+        here: &LocalView,
         existing: &ExistingCollections,
-    ) -> Result<BackupManifest, NotTaken> {
+    ) -> Result<BackupManifest, RequestError> {
         let mut catalog = self.backups(here).await?;
         if ask.newer_qdrant {
             catalog.take_newer();
@@ -492,7 +493,7 @@ impl Restoring {
         ask: &Ask,
         backups: &BackupCatalog,
         existing: &ExistingCollections,
-    ) -> Result<Option<CollectionName>, NotTaken> {
+    ) -> Result<Option<CollectionName>, RequestError> {
         let Some(name) = &ask.collection else {
             return Ok(None);
         };
@@ -514,27 +515,27 @@ impl Restoring {
     }
 
     /// Reads the catalog of all backups from the store.
-    async fn backups(&self, here: &Here) -> Result<BackupCatalog, NotTaken> {
-        let unnamed = || NotTaken::Unread(STORE_ID_UNKNOWN.to_owned());
+    async fn backups(&self, here: &LocalView) -> Result<BackupCatalog, RequestError> {
+        let unnamed = || RequestError::Unread(STORE_ID_UNKNOWN.to_owned());
         let ours = here.store.as_ref().ok_or_else(unnamed)?;
         let running = here.oldest_qdrant.known().map_or(UNKNOWN, String::as_str);
         let catalog = BackupCatalog::read(&self.backup_store, ours, running).await;
-        catalog.map_err(|error| NotTaken::Unread(format!("{error:#}")))
+        catalog.map_err(|error| RequestError::Unread(format!("{error:#}")))
     }
 
-    async fn read(&self, backup: BackupId) -> Result<BackupManifest, NotTaken> {
+    async fn read(&self, backup: BackupId) -> Result<BackupManifest, RequestError> {
         match self.backup_store.manifest(backup).await {
             RecordRead::Good(manifest) => Ok(manifest),
-            RecordRead::Absent => Err(NotTaken::NotFound(format!(
+            RecordRead::Absent => Err(RequestError::NotFound(format!(
                 "backup {backup} does not exist or has no manifest"
             ))),
             RecordRead::Refused(why) => conflict(why.to_string()),
-            RecordRead::Unread(why) => Err(NotTaken::Unread(why)),
+            RecordRead::Unread(why) => Err(RequestError::Unread(why)),
         }
     }
 }
 
-fn owner(name: &str) -> Result<String, NotTaken> {
+fn owner(name: &str) -> Result<String, RequestError> {
     match name.trim() {
         "" => bad("a manual restore needs an owner"),
         name if name.len() > MAX_OWNER_BYTES => {
@@ -559,12 +560,12 @@ mod tests {
     fn each_refusal_keeps_its_status_code_and_its_reason() {
         let why = || "the reason".to_owned();
         for (refusal, code) in [
-            (Refusal::Bad(why()), StatusCode::BAD_REQUEST),
+            (Refusal::Invalid(why()), StatusCode::BAD_REQUEST),
             (Refusal::NotFound(why()), StatusCode::NOT_FOUND),
-            (Refusal::InTheWay(why()), StatusCode::CONFLICT),
+            (Refusal::Conflict(why()), StatusCode::CONFLICT),
             (Refusal::Unread(why()), StatusCode::SERVICE_UNAVAILABLE),
         ] {
-            let error = NotTaken::from(refusal.clone());
+            let error = RequestError::from(refusal.clone());
             assert_eq!(
                 (error.code(), error.to_string()),
                 (code, why()),

@@ -407,12 +407,12 @@ fn log_finished(manifest: &BackupManifest) {
         bytes,
         seconds,
         "Backup {backup} is incomplete: {complete} of {all} collections are complete; {}",
-        lacks(manifest).join("; ")
+        describe_incomplete(manifest).join("; ")
     );
 }
 
 /// One message for each incomplete collection in a backup, with the reason.
-pub(crate) fn lacks(manifest: &BackupManifest) -> Vec<String> {
+pub(crate) fn describe_incomplete(manifest: &BackupManifest) -> Vec<String> {
     let lacking = manifest
         .collections
         .iter()

@@ -26,7 +26,7 @@ use super::{BackupStore, FileError, FileReader};
 use crate::events;
 use crate::log::chain;
 
-/// The route of [`FileServer::lend`]. It is a wildcard so that this module also rejects invalid paths.
+/// The route of [`FileServer::serve`]. It is a wildcard so that this module also rejects invalid paths.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
 pub(super) const ROOT: &str = "/v1/";
 
@@ -149,7 +149,7 @@ impl FileServer {
     }
 
     /// Responds with the file at `path`, or with an error.
-    pub(crate) async fn lend(&self, path: &str) -> Response {
+    pub(crate) async fn serve(&self, path: &str) -> Response {
         let file = match self.open(path).await {
             Ok(file) => file,
             Err(refused) => {

@@ -11,7 +11,7 @@ use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 
-use super::restore_request::NotTaken;
+use super::restore_request::RequestError;
 use super::serve_file::{self, FileServer, ROOT};
 use super::{BackupStore, RestoreSources};
 use crate::events;
@@ -41,7 +41,7 @@ pub(crate) async fn serve(sources: &RestoreSources, qdrant: &Client, path: &str)
         return (StatusCode::NOT_FOUND, why).into_response();
     };
     match store_of_job(sources, qdrant, &job, backup).await {
-        Ok(store) => FileServer::new(store).lend(&file).await,
+        Ok(store) => FileServer::new(store).serve(&file).await,
         Err(error) => {
             let why = chain(&error);
             tracing::warn!(event = events::BACKUP_NOT_LENT, path, "{why}");
@@ -55,20 +55,20 @@ async fn store_of_job(
     qdrant: &Client,
     token: &Token,
     backup: BackupId,
-) -> Result<BackupStore, NotTaken> {
+) -> Result<BackupStore, RequestError> {
     let job = metadata::RESTORE_JOB.read(qdrant).await?;
     let source = job
         .as_ref()
         .and_then(|job| store_to_serve(job, token, backup));
     let source = source.ok_or_else(|| {
-        NotTaken::NotFound(format!(
+        RequestError::NotFound(format!(
             "No running restore {token} reads backup {backup} from another store"
         ))
     })?;
     let store = sources.open(&source.url)?;
     match store.manifest(source, backup).await {
         Ok(_) => Ok(store.backups),
-        Err(Refusal::Unread(why)) => Err(NotTaken::Unread(located(&source.url, &why))),
-        Err(refusal) => Err(NotTaken::NotFound(located(&source.url, refusal.why()))),
+        Err(Refusal::Unread(why)) => Err(RequestError::Unread(located(&source.url, &why))),
+        Err(refusal) => Err(RequestError::NotFound(located(&source.url, refusal.why()))),
     }
 }

@@ -131,7 +131,7 @@ impl BackupStore {
         let shared = Shared {
             place: store.describe(),
             patience,
-            files: patience.max(store.patience()),
+            files: patience.max(store.blob_timeout()),
             restic: Arc::new(restic),
             store,
             records: Pool::resident("backup-records"),
@@ -144,7 +144,7 @@ impl BackupStore {
         };
         Self {
             shared: Arc::new(shared),
-            niceness: priority::LATER,
+            niceness: priority::BACKGROUND,
             unordered: false,
             served: Arc::default(),
         }
@@ -152,9 +152,9 @@ impl BackupStore {
 
     /// A handle that writes files at normal priority, for when Qdrant has stopped serving and waits for the backup.
     #[must_use]
-    pub fn at_once(&self) -> Self {
+    pub fn at_normal_priority(&self) -> Self {
         Self {
-            niceness: priority::ORDINARY,
+            niceness: priority::NORMAL,
             ..self.clone()
         }
     }
@@ -197,7 +197,7 @@ impl BackupStore {
     /// Lists the folders whose name is a backup id. Only their records show whether they are valid backups.
     ///
     /// # Errors
-    /// A store error: [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
+    /// A store error: [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
     pub async fn backups(&self) -> Result<BTreeSet<BackupId>, StoreError> {
         let prefix = Prefix::new(layout::SETS)?;
         let names = self.ask(Op::List, prefix.as_str().to_owned(), move |s| {
@@ -287,7 +287,7 @@ impl BackupStore {
     /// # Errors
     /// [`BackupStoreError::TooMany`] instead of a partial listing; otherwise as [`BackupStore::backups`].
     pub async fn entries(&self, backup: BackupId) -> Result<BackupFiles, BackupStoreError> {
-        let inside = self.some(backup, MAX_INSIDE).await?;
+        let inside = self.entries_up_to(backup, MAX_INSIDE).await?;
         match inside.complete {
             true => Ok(inside),
             false => Err(BackupStoreError::TooMany {
@@ -302,7 +302,11 @@ impl BackupStore {
     ///
     /// # Errors
     /// As [`BackupStore::backups`].
-    pub async fn some(&self, backup: BackupId, most: usize) -> Result<BackupFiles, StoreError> {
+    pub async fn entries_up_to(
+        &self,
+        backup: BackupId,
+        most: usize,
+    ) -> Result<BackupFiles, StoreError> {
         let folder = layout::backup_folder(backup);
         let prefix = Prefix::new(&folder)?;
         let inside = self.ask(Op::List, prefix.as_str().to_owned(), move |store| {
@@ -363,7 +367,7 @@ impl BackupStore {
     ///
     /// # Errors
     /// As [`BackupStore::create`].
-    pub async fn fold(&self, backup: BackupId) -> Result<(), StoreError> {
+    pub async fn remove_empty_folders(&self, backup: BackupId) -> Result<(), StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
         let folded = self.ask(Op::Remove, prefix.as_str().to_owned(), move |store| {
             for folder in store.folders(&prefix)? {
@@ -380,7 +384,7 @@ impl BackupStore {
     /// up to the file timeout.
     ///
     /// # Errors
-    /// [`FileError::AlreadyThere`] before any data is streamed; [`FileError::Stuck`] immediately while an earlier
+    /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::Stuck`] immediately while an earlier
     /// file's thread hangs; [`FileError::Occupied`]; [`FileError::Hangs`]; or a store error.
     pub async fn file(
         &self,
@@ -514,7 +518,7 @@ impl BackupStore {
         let restic = Arc::clone(&self.shared.restic);
         let call = Call::new(Op::Remove, FOLDER, Duration::MAX).queued_for(Duration::ZERO);
         let begun = self.shared.pruning.start(&call, move |_| {
-            priority::lower(priority::LATER);
+            priority::lower(priority::BACKGROUND);
             restic.prune()
         });
         begun.await.map_err(|why| call.not_begun(why))

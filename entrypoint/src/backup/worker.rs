@@ -20,7 +20,7 @@ use planner::records::backup::{
 use qdrant_api::{Client, ReplicaState};
 use tokio::sync::watch as channel;
 
-use super::file::Kept;
+use super::file::StoredShard;
 use super::sample_points::Sampler;
 use super::{BackupStore, FileError, now};
 use crate::events;
@@ -109,7 +109,7 @@ impl BackupWorker {
                 None => withdrawn.await,
                 Some(call) => tokio::select! {
                     ended = withdrawn => ended,
-                    () = self.take_all(&call) => {
+                    () = self.upload_all(&call) => {
                         self.done = Some(call.backup);
                         continue;
                     }
@@ -122,7 +122,7 @@ impl BackupWorker {
     }
 
     /// Uploads all shards that the plan assigns to this task. Retries for as long as the store is unavailable.
-    pub(super) async fn take_all(&self, call: &BackupCall) {
+    pub(super) async fn upload_all(&self, call: &BackupCall) {
         while let Err(Unread(why)) = self.take(call).await {
             log_not_uploading(call.backup, &why);
             tokio::time::sleep(RETRY_DELAY).await;
@@ -295,7 +295,7 @@ impl BackupWorker {
                 None => break,
             }
         }
-        let Kept {
+        let StoredShard {
             size,
             sha256,
             tree,

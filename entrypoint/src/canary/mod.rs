@@ -21,7 +21,7 @@ use crate::config::Period as Pause;
 use crate::qdrant::probe_commit;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use crate::runtime::status::{Outcome, Step, StepName};
 use crate::{events, log};
 
@@ -35,7 +35,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 pub(crate) struct Canary {
     client: Client,
     pause: Pause,
-    board: watch::Sender<Board>,
+    board: watch::Sender<SharedStatus>,
     leadership: Leadership,
     /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
@@ -71,7 +71,7 @@ impl Canary {
     pub(crate) fn new(
         client: Client,
         pause: Pause,
-        board: watch::Sender<Board>,
+        board: watch::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -155,7 +155,7 @@ impl Canary {
         let before = self.board.borrow().status.canary.last.clone();
         let failed = before.map_or(0, |outcome| outcome.failed_in_a_row);
         let outcome = run::run(&self.client, failed).await;
-        if !outcome.is_well() {
+        if !outcome.succeeded() {
             let problems = outcome.problems().collect::<Vec<_>>().join("; ");
             tracing::info!(event = events::CANARY_FAILED, "Canary failed: {problems}");
         } else if failed > 0 {

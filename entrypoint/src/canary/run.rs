@@ -46,7 +46,7 @@ pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
         steps,
         failed_in_a_row: 0,
     };
-    if !outcome.is_well() {
+    if !outcome.succeeded() {
         outcome.failed_in_a_row = failed.saturating_add(1);
     }
     outcome

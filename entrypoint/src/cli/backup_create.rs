@@ -12,7 +12,7 @@ use axum::http::Method;
 use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
 use crate::backup::BackupStore;
 use crate::backup::request::{Record, RequestedBackup, what};
-use crate::backup::run::lacks;
+use crate::backup::run::describe_incomplete;
 use crate::config::Config;
 use crate::store;
 
@@ -159,7 +159,7 @@ fn verdict(manifest: &BackupManifest) -> Result<String> {
         manifest.backup,
         all.len()
     );
-    let lacks = lacks(manifest);
+    let lacks = describe_incomplete(manifest);
     ensure!(lacks.is_empty(), "{line}; incomplete: {}", lacks.join("; "));
     Ok(line)
 }

@@ -161,7 +161,7 @@ pub(crate) async fn canary(config: &Config, json: bool) -> Result<u8> {
         true => println!("{text}"),
         false => print!("{}", format_canary(&outcome, table::width())),
     }
-    Ok(u8::from(!outcome.is_well()))
+    Ok(u8::from(!outcome.succeeded()))
 }
 
 fn format_canary(outcome: &Outcome, width: u16) -> String {

@@ -37,8 +37,9 @@ pub use self::error::{ConfigError, Printable};
 pub use self::old_names::OLD_NAMES;
 pub(crate) use self::reader::as_qdrant_reads;
 pub use self::types::{
-    AdoptStore, Auto, BackupFormat, BackupInterval, Copies, DnsName, DnsType, LogFormat, LogLevel,
-    Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret, StoreUrl, Word,
+    AdoptStore, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat, LogLevel,
+    MinReplicationFactor, Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret,
+    StoreUrl, Word,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
@@ -87,14 +88,17 @@ impl Config {
         backups::settle(&mut config, &mut reader, &env.mounts());
         let copies = config
             .qdrant
-            .new_copies
-            .map_or(Copies::DEFAULT, Copies::Wanted);
-        reader.derive(&vars::COPIES, &mut config.copies, copies);
+            .replication_factor
+            .map_or(MinReplicationFactor::DEFAULT, MinReplicationFactor::Wanted);
+        reader.derive(&vars::COPIES, &mut config.min_replication_factor, copies);
         let basis = qdrant::Basis {
             has_api_key: config.qdrant.api_key.is_some(),
             cluster_size,
-            copies: config.copies.wanted().unwrap_or(Copies::USUAL),
-            factor: config.qdrant.new_copies,
+            min_replication_factor: config
+                .min_replication_factor
+                .wanted()
+                .unwrap_or(MinReplicationFactor::USUAL),
+            factor: config.qdrant.replication_factor,
         };
         config.qdrant.overrides = {
             let storage = &config.qdrant.storage_path;

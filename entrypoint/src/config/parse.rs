@@ -13,8 +13,9 @@ use planner::backup::schedule::Interval;
 
 use super::store_key::Prefix;
 use super::types::{
-    AdoptStore, Auto, BackupFormat, BackupInterval, Copies, DnsName, DnsType, LogFormat, LogLevel,
-    Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret, StoreUrl, Word,
+    AdoptStore, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat, LogLevel,
+    MinReplicationFactor, Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret,
+    StoreUrl, Word,
 };
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
@@ -94,7 +95,7 @@ impl Value for u32 {
     }
 }
 
-impl Value for Copies {
+impl Value for MinReplicationFactor {
     const KIND: &'static str = "number or `off`";
     const FORM: &'static str = "a positive whole number, or off";
 

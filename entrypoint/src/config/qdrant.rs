@@ -67,7 +67,7 @@ pub(super) struct Basis {
     pub(super) has_api_key: bool,
     pub(super) cluster_size: u32,
     /// The desired replication factor, before it is capped at the cluster size.
-    pub(super) copies: u32,
+    pub(super) min_replication_factor: u32,
     /// The default replication factor that the user configured in Qdrant, if any.
     pub(super) factor: Option<u32>,
 }
@@ -77,7 +77,7 @@ impl Basis {
     /// the missing ones later.
     fn factor(&self) -> u32 {
         self.factor
-            .unwrap_or_else(|| self.copies.min(self.cluster_size))
+            .unwrap_or_else(|| self.min_replication_factor.min(self.cluster_size))
     }
 
     /// One less than the replication factor, so that a dead replica does not block writes. Two are enough for an

@@ -114,8 +114,10 @@ static RULES: &[Rule] = &[
     Rule {
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],
         check: |config, findings| {
-            if let (Some(wanted), Some(factor)) = (config.copies.wanted(), config.qdrant.new_copies)
-                && factor < wanted.min(config.cluster_size)
+            if let (Some(wanted), Some(factor)) = (
+                config.min_replication_factor.wanted(),
+                config.qdrant.replication_factor,
+            ) && factor < wanted.min(config.cluster_size)
             {
                 findings.warnings.push(format!(
                     "{}={factor} is below {} ({wanted}): new collections start with too few replicas \

@@ -214,14 +214,14 @@ pub enum RestoreMode {
 
 /// The minimum replication factor that the controller enforces on all collections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Copies {
+pub enum MinReplicationFactor {
     /// Collections keep the factor that they were created with.
     Off,
     /// Collections with a lower factor are raised to this one.
     Wanted(u32),
 }
 
-impl Copies {
+impl MinReplicationFactor {
     /// The default replication factor of new collections.
     pub(super) const USUAL: u32 = 3;
     /// The value if no variable sets a replication factor.

@@ -12,8 +12,9 @@ use super::Effective;
 use super::declaration::{Declared, Group, Var, aws, derived, key, settled, var};
 use super::reader::Reader;
 use super::types::{
-    AdoptStore, Auto, BackupFormat, BackupInterval, Copies, DnsName, DnsType, LogFormat, LogLevel,
-    Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret, StoreUrl, Word,
+    AdoptStore, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat, LogLevel,
+    MinReplicationFactor, Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret,
+    StoreUrl, Word,
 };
 
 /// The documented default of the TLS files.
@@ -150,7 +151,7 @@ variables! {
         "task metadata, else none",
         "The task definition as family:revision.");
 
-    round: Duration = ROUND var("ENTRYPOINT_ROUND", Group::Seldom, || ms(100),
+    reconcile_interval: Duration = ROUND var("ENTRYPOINT_ROUND", Group::Seldom, || ms(100),
         "The interval of the reconcile loop while the cluster is forming.");
     heartbeat: Duration = HEARTBEAT var("ENTRYPOINT_HEARTBEAT", Group::Usual, || ms(2_000),
         "The interval of heartbeats in the store, and of the reconcile loop in a stable cluster.");
@@ -161,7 +162,7 @@ variables! {
     probe_timeout: Duration = PROBE_TIMEOUT var("ENTRYPOINT_PROBE_TIMEOUT", Group::Seldom, || ms(1_000),
         "The timeout of a request to Qdrant or to another task.");
 
-    heal: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", Group::Usual, || RepairMode::Act,
+    repair_mode: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", Group::Usual, || RepairMode::Act,
         "With `dry-run` the controller only reports what it would repair, and no task requests ECS task protection.");
     quorum_recovery: QuorumRecoveryMode =
         QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", Group::Usual, || QuorumRecoveryMode::Auto,
@@ -173,7 +174,7 @@ variables! {
     restore_password_file: Option<PathBuf> =
         RESTORE_PASSWORD_FILE var("ENTRYPOINT_RESTORE_PASSWORD_FILE", Group::Usual, || None,
         "A file that holds that password instead.");
-    copies: Copies = COPIES settled("ENTRYPOINT_REPLICATION_FACTOR", Group::Usual, || Copies::DEFAULT,
+    min_replication_factor: MinReplicationFactor = COPIES settled("ENTRYPOINT_REPLICATION_FACTOR", Group::Usual, || MinReplicationFactor::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
         "The minimum replication factor, capped at the number of tasks. Collections with a lower factor are raised to it, unless this is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", Group::Usual, || ms(20_000),
@@ -296,7 +297,7 @@ variables! {
     temp_path: Option<PathBuf> = QDRANT_TEMP_PATH derived("QDRANT__STORAGE__TEMP_PATH", Group::Qdrant,
         "set by the entrypoint, see below",
         "The task's private directory for temporary files. Read only to detect overlapping directories.");
-    new_copies: Option<u32> = QDRANT_REPLICATION_FACTOR derived(
+    replication_factor: Option<u32> = QDRANT_REPLICATION_FACTOR derived(
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", Group::Qdrant,
         "set by the entrypoint, see below",
         "The default replication factor of new collections. If set, it is also the default of \

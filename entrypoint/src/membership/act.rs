@@ -61,7 +61,7 @@ pub(crate) enum ActError {
 /// The resources that actions operate on.
 pub(crate) struct ActionRunner<'a> {
     pub disk: &'a Disk,
-    pub ledger: &'a mut StoreRecords,
+    pub store_records: &'a mut StoreRecords,
     pub qdrant: &'a mut Qdrant,
     pub service: &'a str,
     pub stack: Option<&'a str>,
@@ -108,7 +108,7 @@ impl ActionRunner<'_> {
                 self.write_claim(label.clone()).await
             }
             Action::Abandon { number, why } => {
-                if self.ledger.abandon(*number, why).await?.is_none() {
+                if self.store_records.abandon(*number, why).await?.is_none() {
                     tracing::info!(
                         event = events::ABANDONED,
                         generation = number,
@@ -120,7 +120,7 @@ impl ActionRunner<'_> {
             }
             Action::Form => self.form(label, seen).await,
             Action::Settle(formed) => self.settle(formed),
-            Action::StartFounder => Ok(self.qdrant.start(Start::Found).await?),
+            Action::StartFounder => Ok(self.qdrant.start(Start::Bootstrap).await?),
             Action::StartMember => {
                 self.clear_hold(seen).await?;
                 match self.disk.follow_address(self.qdrant.uri()) {
@@ -187,7 +187,7 @@ impl ActionRunner<'_> {
     /// Writes `label` to the disk, then the claim that it describes to the store.
     pub(crate) async fn write_claim(&mut self, mut label: DataLabel) -> Result<(), ActError> {
         let identity = self
-            .ledger
+            .store_records
             .identify(self.service, self.stack, label.store_id.clone())
             .await?;
         if identity.service != self.service {
@@ -209,7 +209,7 @@ impl ActionRunner<'_> {
             claim.missing = mark.missing.clone();
             claim.behind = mark.behind.clone();
         }
-        let other = self.ledger.claim(generation.number, &claim).await?;
+        let other = self.store_records.claim(generation.number, &claim).await?;
         if other.is_none() {
             tracing::info!(
                 event = events::CLAIMED,
@@ -234,7 +234,7 @@ impl ActionRunner<'_> {
             format: FORMAT,
             token: generation.token.clone(),
             mode,
-            task: self.ledger.task().clone(),
+            task: self.store_records.task().clone(),
             uri: self.qdrant.uri().to_owned(),
             previous: previous.cloned(),
             stack: self.stack.map(str::to_owned),
@@ -250,7 +250,7 @@ impl ActionRunner<'_> {
         seen: &Observation,
     ) -> Result<(), ActError> {
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
-        let store = self.ledger.look(Depth::Generations).await;
+        let store = self.store_records.observe(Depth::Generations).await;
         destruction::may_form(label, &store).map_err(ActError::Refused)?;
         let ChildView::Running(Observed::Known(qdrant)) = &seen.child else {
             return Err(ActError::Precondition("Qdrant is no longer responding"));
@@ -258,7 +258,7 @@ impl ActionRunner<'_> {
         let formed = label
             .claimed(self.service, qdrant.peer_id)
             .ok_or(ActError::Precondition("the data label has no claim"))?;
-        match self.ledger.form(&formed).await? {
+        match self.store_records.form(&formed).await? {
             None => {
                 tracing::info!(
                     event = events::FORMED,
@@ -301,7 +301,7 @@ impl ActionRunner<'_> {
     /// Clears the restore flag permanently. That is safe because a finished restore is never reverted in the cluster
     /// metadata.
     fn restored(&self) -> Result<(), ActError> {
-        let label = self.disk.look()?.label;
+        let label = self.disk.observe()?.label;
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
         Ok(self.disk.write_label(&DataLabel {
             restore: false,
@@ -328,23 +328,23 @@ impl ActionRunner<'_> {
 
     async fn recreate(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
         let identity = self
-            .ledger
+            .store_records
             .identify(self.service, self.stack, formed.store_id.clone())
             .await?;
         if identity.store_id != formed.store_id {
             return Err(ActError::Taken(identity.service));
         }
-        self.ledger.renew_authority().await?;
+        self.store_records.renew_authority().await?;
         let mode = DataLabel::of(formed, Stage::Member).mode();
         let claim = self.claim_of(&formed.generation, formed.previous.as_ref(), mode);
         let number = formed.generation.number;
-        let other = self.ledger.claim(number, &claim).await?;
+        let other = self.store_records.claim(number, &claim).await?;
         if other.is_some_and(|other| other.token != formed.generation.token) {
             return Err(ActError::Precondition(
                 "the store has a different claim for this generation number",
             ));
         }
-        if self.ledger.form(formed).await?.is_none() {
+        if self.store_records.form(formed).await?.is_none() {
             tracing::warn!(
                 event = events::RECREATED,
                 generation = formed.generation.number,
@@ -374,7 +374,7 @@ impl ActionRunner<'_> {
             .label
             .as_ref()
             .ok_or(ActError::Precondition("the data label is missing"))?;
-        let task = self.ledger.task();
+        let task = self.store_records.task();
         let permission = destruction::member_that_permits(ground, self.service, task, seen, label);
         destruction::may_quarantine(ground, &disk, runs, proven, permission)
             .map_err(ActError::Refused)?;
@@ -394,8 +394,8 @@ impl ActionRunner<'_> {
     pub(crate) async fn reread(
         &mut self,
     ) -> Result<(planner::observation::Disk, bool, Observed<Store>), ActError> {
-        let store = self.ledger.look(Depth::Generations).await;
-        Ok((self.disk.look()?, self.qdrant.running().is_some(), store))
+        let store = self.store_records.observe(Depth::Generations).await;
+        Ok((self.disk.observe()?, self.qdrant.running().is_some(), store))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::store::{DirectoryStore, StoreHandle};
 struct Fixture {
     dir: tempfile::TempDir,
     disk: Disk,
-    ledger: StoreRecords,
+    store_records: StoreRecords,
     qdrant: Qdrant,
 }
 
@@ -34,20 +34,20 @@ impl Fixture {
         .into();
         let config = Config::from_env(&env).unwrap();
         let disk = Disk::open(dir.path().join("disk")).unwrap();
-        let ledger = ledger(&dir.path().join("store"), "us");
+        let store_records = store_records(&dir.path().join("store"), "us");
         let qdrant = Qdrant::new(&config, "127.0.0.1".parse().unwrap(), None).unwrap();
         Self {
             dir,
             disk,
-            ledger,
+            store_records,
             qdrant,
         }
     }
 
     async fn act(&mut self, action: Action) -> Result<(), ActError> {
         let seen = Observation {
-            disk: self.disk.look().unwrap(),
-            store: self.ledger.look(Depth::Full).await,
+            disk: self.disk.observe().unwrap(),
+            store: self.store_records.observe(Depth::Full).await,
             dns: Dns::Arrived(BTreeSet::new()),
             peers: BTreeMap::new(),
             child: ChildView::Stopped,
@@ -55,7 +55,7 @@ impl Fixture {
         };
         let mut runner = ActionRunner {
             disk: &self.disk,
-            ledger: &mut self.ledger,
+            store_records: &mut self.store_records,
             qdrant: &mut self.qdrant,
             service: "vectors",
             stack: None,
@@ -64,11 +64,11 @@ impl Fixture {
     }
 
     fn label(&self) -> Option<DataLabel> {
-        self.disk.look().unwrap().label
+        self.disk.observe().unwrap().label
     }
 
     fn other(&self) -> StoreRecords {
-        ledger(&self.dir.path().join("store"), "other")
+        store_records(&self.dir.path().join("store"), "other")
     }
 
     fn collection(&self) -> std::path::PathBuf {
@@ -78,7 +78,7 @@ impl Fixture {
     }
 }
 
-fn ledger(dir: &Path, task: &str) -> StoreRecords {
+fn store_records(dir: &Path, task: &str) -> StoreRecords {
     let store = DirectoryStore::open(dir).unwrap();
     let handle = StoreHandle::new(Arc::new(store), Duration::from_secs(10));
     StoreRecords::new(handle, task.into())
@@ -133,7 +133,7 @@ async fn a_claim_is_labelled_and_can_be_repeated() {
     assert_eq!((label.stage, label.generation.number), (Stage::Founding, 1));
     fixture.act(Action::RepeatClaim).await.unwrap();
     assert_eq!(fixture.label(), Some(label.clone()));
-    let store = fixture.other().look(Depth::Full).await;
+    let store = fixture.other().observe(Depth::Full).await;
     let store = store.known().unwrap();
     assert_eq!(store.identity.as_ref().unwrap().store_id, label.store_id);
     assert_eq!(
@@ -155,7 +155,7 @@ async fn a_restore_claim_keeps_its_mode_until_the_restore_has_finished() {
     assert!(label.restore);
     let mode = |store: Observed<Store>| store.known().unwrap().generations[&1].claim.mode;
     assert_eq!(
-        mode(fixture.other().look(Depth::Full).await),
+        mode(fixture.other().observe(Depth::Full).await),
         ClaimMode::Restore
     );
     let formed = label.claimed("vectors", PeerId(1)).unwrap();
@@ -170,7 +170,7 @@ async fn a_restore_claim_keeps_its_mode_until_the_restore_has_finished() {
 
     let mut fixture = Fixture::new().await;
     fixture.act(Action::Recreate(formed)).await.unwrap();
-    let store = fixture.other().look(Depth::Full).await;
+    let store = fixture.other().observe(Depth::Full).await;
     assert!(store.known().unwrap().formed().unwrap().restore);
     assert_eq!(mode(store), ClaimMode::Restore);
 }
@@ -199,7 +199,7 @@ async fn the_disk_is_freed_only_if_the_claim_was_lost() {
         }))
         .await
         .unwrap();
-    assert_eq!(fixture.disk.look().unwrap(), DiskView::EMPTY);
+    assert_eq!(fixture.disk.observe().unwrap(), DiskView::EMPTY);
 }
 
 #[tokio::test]
@@ -212,7 +212,7 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
         generation: ours.clone(),
         ..formed(1, "")
     };
-    fixture.ledger.form(&formed).await.unwrap();
+    fixture.store_records.form(&formed).await.unwrap();
     let data = fixture.collection();
     for ground in [
         DiscardReason::ClaimAbandoned {
@@ -250,7 +250,7 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
     other.claim(2, &claim_of(&newer)).await.unwrap();
     other.form(&formed(2, "two")).await.unwrap();
     fixture.act(action()).await.unwrap();
-    let seen = fixture.disk.look().unwrap();
+    let seen = fixture.disk.observe().unwrap();
     assert!(seen.quarantined && !seen.collections && seen.label.is_none());
     assert!(
         fixture
@@ -268,7 +268,7 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
         .act(Action::Recreate(formed(3, "three")))
         .await
         .unwrap();
-    let store = fixture.other().look(Depth::Full).await;
+    let store = fixture.other().observe(Depth::Full).await;
     assert_eq!(
         store.known().unwrap().formed().unwrap().generation.number,
         3
@@ -288,7 +288,7 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
         Err(ActError::Taken(_))
     ));
     assert!(fixture.label().is_none());
-    let store = fixture.other().look(Depth::Full).await;
+    let store = fixture.other().observe(Depth::Full).await;
     let store = store.known().unwrap();
     assert!(store.generations.is_empty());
     let Some(StoreIdentity { service, .. }) = &store.identity else {
@@ -310,7 +310,7 @@ async fn an_abandoned_claim_cannot_be_formed() {
         ..formed(1, "")
     };
     assert!(matches!(
-        fixture.ledger.form(&other).await.unwrap(),
+        fixture.store_records.form(&other).await.unwrap(),
         Some(ClaimOutcome::Abandoned { by, .. }) if by == TaskId::from("other")
     ));
 }
@@ -354,7 +354,7 @@ async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked
     fixture.act(claim_recovery()).await.unwrap();
     let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Member, 1));
-    let store = fixture.other().look(Depth::Full).await;
+    let store = fixture.other().observe(Depth::Full).await;
     let claim = &store.known().unwrap().undecided().unwrap().1.claim;
     assert_eq!(claim.mode, ClaimMode::QuorumRecovery);
     assert_eq!(claim.survivors, [(PeerId(7), TaskId::from("us"))].into());

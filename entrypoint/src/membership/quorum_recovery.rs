@@ -83,7 +83,7 @@ impl ActionRunner<'_> {
     /// Stops Qdrant for another task's recovery claim. The hold is recorded on disk first, so that it survives a
     /// restart of the entrypoint.
     pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
-        let mut label = self.disk.look()?.label;
+        let mut label = self.disk.observe()?.label;
         let label = label
             .as_mut()
             .ok_or(ActError::Precondition("the data label is missing"))?;

@@ -146,7 +146,7 @@ impl Disk {
     ///
     /// # Errors
     /// [`DiskError::Shared`] if another task still holds the lock after `timeout`.
-    pub(crate) async fn hold(&self, task: &str, timeout: Duration) -> Result<Held, DiskError> {
+    pub(crate) async fn lock(&self, task: &str, timeout: Duration) -> Result<Held, DiskError> {
         lock::hold(&self.state_dir(), &self.storage, task, timeout).await
     }
 
@@ -173,14 +173,14 @@ impl Disk {
     }
 
     /// Reads the current state of the disk.
-    pub(crate) fn look(&self) -> Result<View, DiskError> {
+    pub(crate) fn observe(&self) -> Result<View, DiskError> {
         let label = self.label()?;
         let member = (label.as_ref()).is_some_and(|label| label.stage == Stage::Member);
         let mut raft = self
             .last_raft
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let raft_damage = match raft::look(&self.storage) {
+        let raft_damage = match raft::observe(&self.storage) {
             Ok(None) if member => Some(format!("{} is missing", raft::FILE)),
             Err(DiskError::Record { why, .. }) if member => {
                 Some(format!("{} is corrupt: {why}", raft::FILE))

@@ -1,12 +1,12 @@
 //! Lowers the CPU priority of background threads.
 
 /// The default niceness.
-pub(crate) const ORDINARY: i32 = 0;
+pub(crate) const NORMAL: i32 = 0;
 /// The lowest priority, for work that should use only otherwise idle CPU time.
-pub(crate) const LAST: i32 = 19;
+pub(crate) const LOWEST: i32 = 19;
 /// For background work: about a tenth of a contended CPU and all of an idle one. It yields to latency-sensitive work
 /// but still makes progress.
-pub(crate) const LATER: i32 = 10;
+pub(crate) const BACKGROUND: i32 = 10;
 
 /// Sets the niceness of the calling thread, which the threads and processes that it starts inherit. Lowering one's own
 /// priority is always permitted, so there is no error to report. Async-signal-safe.
@@ -34,10 +34,10 @@ mod tests {
     fn only_the_calling_thread_is_affected() {
         let before = niceness();
         let lowered = std::thread::spawn(|| {
-            lower(LAST);
+            lower(LOWEST);
             niceness()
         });
-        assert_eq!(lowered.join().unwrap(), LAST);
+        assert_eq!(lowered.join().unwrap(), LOWEST);
         assert_eq!(niceness(), before);
     }
 }

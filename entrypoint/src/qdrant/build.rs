@@ -109,7 +109,7 @@ impl Build {
     /// Describes the build for the log, such as `Qdrant 1.19.0 with 3 of 18 patches`.
     pub(super) fn summary(&self) -> String {
         let (version, all) = (&self.version, EFFECTS_IF_MISSING.len());
-        match self.lacks().len() {
+        match self.missing_patch_effects().len() {
             0 => format!("Qdrant {version} with all {all} patches"),
             missing => format!(
                 "Qdrant {version} with {} of {all} patches; /v1/status lists the effects of the missing ones",
@@ -119,7 +119,7 @@ impl Build {
     }
 
     /// Describes the effect of each missing patch.
-    pub fn lacks(&self) -> Vec<&'static str> {
+    pub fn missing_patch_effects(&self) -> Vec<&'static str> {
         let missing = EFFECTS_IF_MISSING
             .iter()
             .filter(|(name, _)| !self.patches.contains(*name));
@@ -216,7 +216,10 @@ mod tests {
                 (build.version.as_str(), &build.fingerprint),
                 ("1.19.0", &None)
             );
-            assert_eq!(build.lacks().len(), EFFECTS_IF_MISSING.len());
+            assert_eq!(
+                build.missing_patch_effects().len(),
+                EFFECTS_IF_MISSING.len()
+            );
         }
     }
 
@@ -228,7 +231,7 @@ mod tests {
         .unwrap();
         assert_eq!(build.fingerprint.as_deref(), Some("0a1b"));
         assert_eq!(build.patches.len(), 4);
-        let lacks = build.lacks();
+        let lacks = build.missing_patch_effects();
         assert_eq!(lacks.len(), EFFECTS_IF_MISSING.len() - 3);
         assert!(lacks[0].contains("stable storage"), "{lacks:?}");
     }

@@ -354,7 +354,7 @@ impl Qdrant {
             });
         }
         // A suspended Qdrant is killed at once: resuming it for a graceful exit would let it serve requests.
-        let grace = match self.suspension.is_still() {
+        let grace = match self.suspension.is_suspended() {
             true => Duration::ZERO,
             false => grace,
         };
@@ -427,7 +427,7 @@ impl Qdrant {
     }
 
     fn recovery_message(&self, exit: &Exit) -> Option<OsString> {
-        let init_file = self.recovery.look(Path::new("."));
+        let init_file = self.recovery.check_init_file(Path::new("."));
         match self
             .recovery
             .decide(exit, init_file, false, self.recovering)
@@ -456,7 +456,7 @@ impl Qdrant {
             "restarts": self.restarts.total(),
             "build": self.build.as_ref().ok(),
             "lacks": match &self.build {
-                Ok(build) => serde_json::json!(build.lacks()),
+                Ok(build) => serde_json::json!(build.missing_patch_effects()),
                 Err(why) => format!("unknown: {why:#}").into(),
             },
             "inspection_error": self.inspector.failure(),

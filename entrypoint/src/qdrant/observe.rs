@@ -19,7 +19,7 @@ const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 impl Qdrant {
     /// Checks the process, then queries its REST API. `restoring` is the data label if this task has not yet seen its
     /// generation's restore finish.
-    pub(crate) async fn look(
+    pub(crate) async fn observe(
         &mut self,
         probe_commit: bool,
         restoring: Option<&DataLabel>,
@@ -27,7 +27,7 @@ impl Qdrant {
         self.notice_exit();
         if self.child.is_none() {
             return match &self.backoff_until {
-                Some((until, why)) if Instant::now() < *until => ChildView::Resting(why.clone()),
+                Some((until, why)) if Instant::now() < *until => ChildView::Backoff(why.clone()),
                 _ => ChildView::Stopped,
             };
         }
@@ -67,7 +67,7 @@ impl Qdrant {
             None => Observed::Unknown("not checked".to_owned()),
         };
         self.inspector.observe(&self.client, &info).await;
-        let commits = self.commit.look(&self.client, probe_commit);
+        let commits = self.commit.poll(&self.client, probe_commit);
         let view = View {
             peer_id: PeerId(info.peer_id),
             leads: info.leads_itself(),
@@ -80,7 +80,7 @@ impl Qdrant {
                 .map(PeerId)
                 .collect::<BTreeSet<_>>(),
             consensus_stopped: matches!(info.consensus_thread, ConsensusThread::Stopped),
-            ready: self.ready.look(&self.client),
+            ready: self.ready.poll(&self.client),
             cluster_identity,
             commits,
             commit: info.raft.commit,

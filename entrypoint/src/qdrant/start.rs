@@ -23,7 +23,7 @@ pub(super) const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECO
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start<'a> {
     /// Bootstrap a new cluster as its first peer, from an empty disk.
-    Found,
+    Bootstrap,
     /// Restart with the existing data and Raft state.
     Own,
     /// Join the cluster through another peer.
@@ -37,7 +37,7 @@ pub(crate) enum Start<'a> {
 impl<'a> Start<'a> {
     fn bootstrap(self) -> Option<&'a str> {
         match self {
-            Self::Found | Self::Own | Self::Reinit => None,
+            Self::Bootstrap | Self::Own | Self::Reinit => None,
             Self::Join { uri } | Self::Rejoin { uri } => Some(uri),
         }
     }
@@ -100,7 +100,7 @@ impl Qdrant {
 
     /// Returns the environment for a start in mode `how`.
     pub(super) fn env(&self, how: Start<'_>) -> env::Variables {
-        let bootstraps = (how == Start::Found).then_some(FOUNDER);
+        let bootstraps = (how == Start::Bootstrap).then_some(FOUNDER);
         let restores = self.restoring.then_some(URL_RECOVERY);
         let allowed = bootstraps.into_iter().chain(restores);
         let mut env = self.start.env.clone();
@@ -110,7 +110,10 @@ impl Qdrant {
 
     /// Starts Qdrant with its existing data, isolated from clients and peers: on loopback, with random ports and a
     /// random API key. Returns the only client that can reach it.
-    pub(crate) async fn start_apart(&mut self, timeout: Duration) -> Result<Client, QdrantError> {
+    pub(crate) async fn start_isolated(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Client, QdrantError> {
         let key = uuid::Uuid::new_v4().simple().to_string();
         let isolated = IsolatedPorts::find().map_err(QdrantError::NoFreePort)?;
         let secret = ApiKey::new(key.clone())
@@ -128,7 +131,10 @@ impl Qdrant {
 
     /// Starts Qdrant with its existing data on random client ports, so that only its peers reach it. The local client
     /// switches to the new port and uses `timeout`.
-    pub(crate) async fn start_shut(&mut self, timeout: Duration) -> Result<(), QdrantError> {
+    pub(crate) async fn start_closed_to_clients(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<(), QdrantError> {
         let ports = ClosedClientPorts::find().map_err(QdrantError::NoFreePort)?;
         self.client = self.endpoint.client(ports.http, timeout)?;
         self.start_with(ports.env()).await

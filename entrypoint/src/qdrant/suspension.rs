@@ -48,7 +48,7 @@ impl Suspension {
     }
 
     /// Whether Qdrant is suspended.
-    pub(crate) fn is_still(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         *self.suspended.borrow()
     }
 
@@ -79,7 +79,7 @@ impl Suspension {
         let inner = self.inner();
         if suspend {
             self.stop(&inner, "its peer may have been removed from the cluster");
-        } else if self.is_still() && wakes == Wakes(inner.wakes) {
+        } else if self.is_suspended() && wakes == Wakes(inner.wakes) {
             self.signal(&inner, Signal::SIGCONT);
             self.suspended.send_replace(false);
             tracing::info!(
@@ -143,21 +143,21 @@ mod tests {
         suspension.of(Some(child.clone()));
         let before = suspension.wakes();
         suspension.woken();
-        assert!(suspension.is_still());
+        assert!(suspension.is_suspended());
         becomes(pid, true).await;
         // A decision based on observations from before the freeze.
         suspension.decided(false, before);
-        assert!(suspension.is_still());
+        assert!(suspension.is_suspended());
         becomes(pid, true).await;
         suspension.decided(true, suspension.wakes());
-        assert!(suspension.is_still());
+        assert!(suspension.is_suspended());
         suspension.decided(false, suspension.wakes());
-        assert!(!suspension.is_still());
+        assert!(!suspension.is_suspended());
         becomes(pid, false).await;
         child.kill();
         child.wait().await;
         suspension.of(None);
         suspension.woken();
-        assert!(!suspension.is_still(), "there is no process to suspend");
+        assert!(!suspension.is_suspended(), "there is no process to suspend");
     }
 }

@@ -62,7 +62,7 @@ fn only_reinit_and_rejoin_pass_the_reinit_flag() {
     let join = ["--bootstrap", uri];
     let reinit = ["--reinit"];
     for (start, more) in [
-        (Start::Found, vec![]),
+        (Start::Bootstrap, vec![]),
         (Start::Own, vec![]),
         (Start::Join { uri }, join.to_vec()),
         (Start::Reinit, reinit.to_vec()),

@@ -24,7 +24,7 @@ pub(super) struct ReadyWatch {
 }
 
 impl ReadyWatch {
-    pub(super) fn look(&mut self, client: &Client) -> bool {
+    pub(super) fn poll(&mut self, client: &Client) -> bool {
         let polling = self.polling.get_or_insert_with(|| {
             let client = client.with_timeout(READY_TIMEOUT);
             tokio::spawn(async move {
@@ -67,7 +67,7 @@ pub(super) struct CommitProbe {
 }
 
 impl CommitProbe {
-    pub(super) fn look(&mut self, client: &Client, wanted: bool) -> Option<bool> {
+    pub(super) fn poll(&mut self, client: &Client, wanted: bool) -> Option<bool> {
         if let Some(task) = &mut self.running
             && task.is_finished()
         {

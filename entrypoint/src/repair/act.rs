@@ -4,7 +4,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::{ControllerOrders, FORMAT};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Copy};
+use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::transfer_method::{TransferMethod as Planned, transfer_method};
 use qdrant_api::{Client, Route, TransferMethod};
 
@@ -65,10 +65,10 @@ pub(crate) async fn carry_out(
         }
         RepairAction::Replicate { shard, from, to } => {
             let route = route(shard.shard, *from, *to);
-            let existing = view.shard(shard).and_then(|shard| shard.copies.get(to));
+            let existing = view.shard(shard).and_then(|shard| shard.replicas.get(to));
             // An Active target is being replaced because it misses writes, so it needs a full transfer, not a WAL
             // delta.
-            let complete = existing.is_some_and(Copy::is_active);
+            let complete = existing.is_some_and(Replica::is_active);
             let method =
                 method_for(view, *from, *to).or(complete.then_some(TransferMethod::Snapshot));
             client

@@ -130,7 +130,7 @@ impl Comparer {
                 true => self.ticks(&shard, info, holders).await,
                 false => None,
             };
-            if let Some(change) = self.divergence.look(&shard, ticks) {
+            if let Some(change) = self.divergence.record(&shard, ticks) {
                 log_change(&change);
                 self.publish();
             }

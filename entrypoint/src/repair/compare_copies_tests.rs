@@ -9,13 +9,13 @@ use axum::routing::{get, post};
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
-use planner::repair::missing_writes::{ComparedCopies, MissingData};
+use planner::repair::missing_writes::{ComparedReplicas, MissingData};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::*;
 use crate::runtime::leader::LeaderContext;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use tokio::sync::watch as channel;
 
 /// What the three mock nodes report.
@@ -34,7 +34,7 @@ struct MockState {
 struct Fixture {
     mock: Arc<Mutex<MockState>>,
     comparer: Comparer,
-    board: channel::Receiver<Board>,
+    board: channel::Receiver<SharedStatus>,
     _leadership: channel::Sender<Option<LeaderContext>>,
 }
 
@@ -125,13 +125,13 @@ pub(crate) fn leader_context() -> LeaderContext {
         details: NodeDetails::default(),
     };
     LeaderContext {
-        ourselves,
+        local_peer: ourselves,
         peers: BTreeMap::new(),
-        outside: Default::default(),
+        waiting_tasks: Default::default(),
         wanted_revision: None,
         deployment: None,
-        told: false,
-        full: false,
+        from_ecs: false,
+        at_capacity: false,
         restoring: false,
         wanted_tasks: 3,
         at: std::time::Instant::now(),
@@ -184,7 +184,7 @@ impl Fixture {
         self.board.borrow().status.comparison.divergence.clone()
     }
 
-    fn marks(&self) -> Vec<ComparedCopies> {
+    fn marks(&self) -> Vec<ComparedReplicas> {
         self.board
             .borrow()
             .status

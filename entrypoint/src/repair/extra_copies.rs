@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use planner::names::ShardRef;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::extra_copies::{self, ExtraCopies};
-use planner::repair::missing_writes::ComparedCopies;
+use planner::repair::extra_copies::{self, ExtraReplicas};
+use planner::repair::missing_writes::ComparedReplicas;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.extra_copies
 /// The number of extra replicas that the controller created for each shard.
 #[derive(Debug, Default)]
 pub(crate) struct Extra {
-    copies: ExtraCopies,
+    copies: ExtraReplicas,
     recorded: Vec<Entry>,
 }
 
@@ -50,15 +50,15 @@ impl Extra {
             }
             read => read?,
         };
-        let copies = recorded.iter();
-        let copies = copies.map(|entry| {
+        let replicas = recorded.iter();
+        let replicas = replicas.map(|entry| {
             (
                 entry.shard.clone(),
-                extra_copies::ExtraCopyCount::of(entry.copies),
+                extra_copies::ExtraReplicaCount::of(entry.copies),
             )
         });
         Ok(Self {
-            copies: copies.collect(),
+            copies: replicas.collect(),
             recorded,
         })
     }
@@ -66,7 +66,7 @@ impl Extra {
     /// Updates the counts from the comparison results and the current replicas, and adds them to `view`.
     pub(crate) fn observe(
         &mut self,
-        found: &BTreeMap<ShardRef, ComparedCopies>,
+        found: &BTreeMap<ShardRef, ComparedReplicas>,
         view: &mut ClusterView,
     ) {
         extra_copies::observe(&mut self.copies, found, view);
@@ -76,7 +76,7 @@ impl Extra {
     /// Forgets which replicas were found equal, because they may have diverged during a gap in observation.
     pub(crate) fn interrupted(&mut self) {
         for extra in self.copies.values_mut() {
-            *extra = extra_copies::ExtraCopyCount::of(extra.copies);
+            *extra = extra_copies::ExtraReplicaCount::of(extra.replicas);
         }
     }
 
@@ -97,7 +97,7 @@ impl Extra {
     pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
         let now = self.copies.iter().map(|(shard, extra)| Entry {
             shard: shard.clone(),
-            copies: extra.copies,
+            copies: extra.replicas,
         });
         KEY.update(client, &mut self.recorded, now.collect()).await
     }
@@ -125,7 +125,7 @@ mod tests {
 
         known
             .copies
-            .insert(shard.clone(), extra_copies::ExtraCopyCount::of(1));
+            .insert(shard.clone(), extra_copies::ExtraReplicaCount::of(1));
         known.write(&client).await.unwrap();
         let record = keys.lock().unwrap().get(KEY.name).cloned().unwrap();
         let entry = serde_json::json!({"collection": "c", "shard": 0, "copies": 1});
@@ -136,7 +136,7 @@ mod tests {
         next.observe(&BTreeMap::new(), &mut unread);
         assert_eq!(
             unread.service.extra,
-            [(shard, extra_copies::ExtraCopyCount::of(1))].into()
+            [(shard, extra_copies::ExtraReplicaCount::of(1))].into()
         );
         // The shard has one replica, which is the desired number.
         let collection = surveyed(

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use planner::names::ShardRef;
-use planner::repair::missing_writes::{ComparedCopies, MissingData};
+use planner::repair::missing_writes::{ComparedReplicas, MissingData};
 use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 
 use crate::events;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// For each shard, a description of how its replicas differ.
 pub(super) type Differences = BTreeMap<ShardRef, String>;
@@ -17,7 +17,7 @@ pub(super) type Differences = BTreeMap<ShardRef, String>;
 /// Shared by both comparisons.
 #[derive(Clone)]
 pub(crate) struct Findings {
-    pub(super) board: channel::Sender<Board>,
+    pub(super) board: channel::Sender<SharedStatus>,
     current: Arc<Mutex<Current>>,
 }
 
@@ -29,7 +29,7 @@ struct Current {
 }
 
 impl Findings {
-    pub(crate) fn new(board: channel::Sender<Board>) -> Self {
+    pub(crate) fn new(board: channel::Sender<SharedStatus>) -> Self {
         Self {
             board,
             current: Arc::default(),
@@ -69,7 +69,7 @@ impl Findings {
 
     /// Queues replica marks for the controller's next iteration. They replace marks that are still queued, unless those
     /// report missing writes.
-    pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedCopies) {
+    pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.board.send_if_modified(|board| {
             let pending = board
                 .status

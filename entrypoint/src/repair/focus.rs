@@ -35,7 +35,7 @@ impl Focus {
     }
 
     /// Ends the focus if it has expired or no change is in progress (`busy`), and returns whether it did.
-    pub(super) fn ends(&mut self, now: Instant, busy: bool) -> bool {
+    pub(super) fn should_end(&mut self, now: Instant, busy: bool) -> bool {
         self.0
             .take_if(|(_, since)| !busy || now - *since > MAX_DURATION)
             .is_some()
@@ -90,11 +90,11 @@ mod tests {
         let (mut focus, began) = (Focus::default(), Instant::now());
         for now in [began, began + MAX_DURATION] {
             focus.on(&copy_and_move()[..1], FEW + 1, now);
-            assert!(!focus.ends(now, true));
+            assert!(!focus.should_end(now, true));
         }
-        assert!(focus.ends(began + MAX_DURATION + Duration::from_secs(1), true));
+        assert!(focus.should_end(began + MAX_DURATION + Duration::from_secs(1), true));
         focus.on(&copy_and_move()[..1], FEW + 1, began);
-        assert!(focus.ends(began, false));
+        assert!(focus.should_end(began, false));
         assert_eq!(focus.names(), None);
     }
 }

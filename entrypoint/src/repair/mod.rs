@@ -42,17 +42,17 @@ use crate::log::chain;
 use crate::qdrant::probe_commit;
 use crate::runtime::cluster::{count_copies, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
-use crate::runtime::status::{Board, Cluster, ControllerStatus};
+use crate::runtime::status::{Cluster, ControllerStatus, SharedStatus};
 
 pub(crate) use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
 pub(crate) use self::findings::Findings;
 use self::focus::Focus;
-pub(crate) use self::peer_liveness::{PeerLook, PeerWatch};
+pub(crate) use self::peer_liveness::{PeerObservations, PeerWatch};
 use self::shard_sizes::Sizes;
 pub(crate) use self::stale_records::StaleRecordRemover;
 use self::user_recoveries::UserRecoveries;
-use crate::runtime::cluster::clocks::Clocks;
+use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::runtime::cluster::observe_cluster::SurveyError;
 
@@ -66,11 +66,11 @@ pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
     mode: RepairMode,
-    board: channel::Sender<Board>,
+    board: channel::Sender<SharedStatus>,
     leadership: Leadership,
     memory: ControllerMemory,
     concerns: Concerns,
-    clocks: Clocks,
+    clocks: Timers,
     /// Loaded from the cluster metadata at the start of each term.
     incomplete: Option<Incomplete>,
     /// Loaded from the cluster metadata at the start of each term.
@@ -91,7 +91,7 @@ impl Controller {
         client: Client,
         settings: ControllerSettings,
         mode: RepairMode,
-        board: channel::Sender<Board>,
+        board: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl Controller {
             leadership,
             memory: ControllerMemory::default(),
             concerns: Concerns::default(),
-            clocks: Clocks::default(),
+            clocks: Timers::default(),
             incomplete: None,
             extra: None,
             sizes: Sizes::default(),
@@ -126,13 +126,13 @@ impl Controller {
         if step > context.fresh_for {
             // This process was frozen. Reset the timers: the gap says nothing about how long a condition lasted.
             step = Duration::ZERO;
-            self.clocks = Clocks::default();
+            self.clocks = Timers::default();
             if let Some(extra) = &mut self.extra {
                 extra.interrupted();
             }
         }
-        if self.focus.ends(now, self.memory.is_busy()) {
-            self.clocks.still = Default::default();
+        if self.focus.should_end(now, self.memory.is_busy()) {
+            self.clocks.cache = Default::default();
         }
         if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
             extra.interrupted();
@@ -207,7 +207,7 @@ impl Controller {
         &self,
         context: &LeaderContext,
         step: Duration,
-    ) -> Result<(ClusterView, Clocks), SurveyError> {
+    ) -> Result<(ClusterView, Timers), SurveyError> {
         // The decision to replace a hung task is not rechecked, so it needs a full read.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
         // Qdrant may start a transfer from an incomplete replica on its own, which must not go unnoticed.
@@ -346,7 +346,7 @@ impl Controller {
             self.last_logged = summary;
         }
         let cluster = Cluster {
-            copies: count_copies::count(&view),
+            replicas: count_copies::count(&view),
             view,
             report: plan.report.clone(),
             at: Timestamp::now(),
@@ -368,7 +368,7 @@ impl Controller {
                 .iter()
                 .map(|concern| Raised::new(concern.name(), concern))
                 .collect();
-            board.status.controller.look(cluster.map(Arc::new));
+            board.status.controller.record_view(cluster.map(Arc::new));
         });
     }
 }

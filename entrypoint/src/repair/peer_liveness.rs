@@ -38,7 +38,7 @@ struct Known {
 
 /// The observations of one iteration that liveness tracking needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PeerLook<'a> {
+pub(crate) struct PeerObservations<'a> {
     /// The time since the previous iteration; `None` if this process was frozen in between.
     pub step: Option<Duration>,
     /// The local task's generation.
@@ -62,7 +62,7 @@ impl PeerWatch {
     }
 
     /// Processes one iteration's observations, and returns all Raft peers except the local one.
-    pub(crate) fn look(&mut self, look: PeerLook<'_>) -> BTreeMap<PeerId, Peer> {
+    pub(crate) fn observe(&mut self, look: PeerObservations<'_>) -> BTreeMap<PeerId, Peer> {
         let us = PeerId(look.listed.peer_id);
         let mut uris: BTreeMap<PeerId, String> = BTreeMap::new();
         for (id, uri) in &look.listed.peers {
@@ -142,7 +142,11 @@ fn reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
     })
 }
 
-fn observe_peer(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerObservation {
+fn observe_peer(
+    look: &PeerObservations<'_>,
+    peer: PeerId,
+    address: Option<IpAddr>,
+) -> PeerObservation {
     let (qdrant, pid1, address_taken) = probe_result(look.seen, peer, address);
     PeerObservation {
         qdrant,
@@ -188,29 +192,29 @@ fn probe_result(
         let answer = answer(why.to_owned());
         (answer.clone(), answer, Observed::Unknown(why.to_owned()))
     };
-    let unclear = |why| both(PeerAnswer::Unclear, why);
+    let unclear = |why| both(PeerAnswer::NotProbed, why);
     let Some(address) = address else {
         return unclear("Qdrant does not list an address for the peer yet");
     };
     match seen.peers.get(&address) {
         None => unclear("the peer was not probed"),
-        Some(Probe::Unasked(why)) => unclear(why),
-        Some(Probe::Opaque(why)) => both(PeerAnswer::Unreadable, why),
-        Some(Probe::Silent) => (
-            PeerAnswer::Silent,
-            PeerAnswer::Silent,
+        Some(Probe::NotProbed(why)) => unclear(why),
+        Some(Probe::Inconclusive(why)) => both(PeerAnswer::Unreadable, why),
+        Some(Probe::Unreachable) => (
+            PeerAnswer::Unreachable,
+            PeerAnswer::Unreachable,
             Observed::Known(false),
         ),
         Some(Probe::Task { report, .. }) if report.peer_id == Some(peer) => {
             let qdrant = match report.serves {
                 true => PeerAnswer::Answers,
-                false => PeerAnswer::Silent,
+                false => PeerAnswer::Unreachable,
             };
             (qdrant, PeerAnswer::Answers, Observed::Known(false))
         }
         Some(Probe::Task { .. }) => (
-            PeerAnswer::Silent,
-            PeerAnswer::Silent,
+            PeerAnswer::Unreachable,
+            PeerAnswer::Unreachable,
             Observed::Known(true),
         ),
     }

@@ -120,7 +120,7 @@ impl Fixture {
     }
 
     fn look(&mut self) -> BTreeMap<PeerId, Peer> {
-        self.watch.look(PeerLook {
+        self.watch.observe(PeerObservations {
             step: Some(STEP),
             generation: &generation(),
             listed: &listed(),
@@ -173,7 +173,7 @@ fn a_responding_peer_is_alive_and_reports_its_zone() {
 #[test]
 fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Silent);
+    fixture.seen.peers.insert(address(3), Probe::Unreachable);
     let peer = fixture.wait();
     assert_eq!(witnesses(&peer), [DeathWitness::HeartbeatStopped].into());
     assert_eq!(peer.zone, Some("zone-3".into()));
@@ -183,7 +183,7 @@ fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
 #[test]
 fn unread_heartbeats_are_not_evidence_of_death() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Silent);
+    fixture.seen.peers.insert(address(3), Probe::Unreachable);
     fixture.heartbeats = false;
     assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
     fixture.seen.store = Observed::Unknown("it hangs".to_owned());
@@ -210,13 +210,13 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
         witnesses(&fixture.wait()),
         [DeathWitness::AddressTaken].into()
     );
-    let stranger = Probe::Opaque("it refuses our API key".to_owned());
+    let stranger = Probe::Inconclusive("it refuses our API key".to_owned());
     fixture.seen.peers.insert(address(3), stranger);
     assert!(matches!(
         unsure_reason(&fixture.wait()),
         UnsureReason::Unreadable(_)
     ));
-    let failed = Probe::Unasked("no free port".to_owned());
+    let failed = Probe::NotProbed("no free port".to_owned());
     fixture.seen.peers.insert(address(3), failed);
     assert!(matches!(
         unsure_reason(&fixture.wait()),
@@ -232,7 +232,7 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
 #[test]
 fn a_peer_that_another_member_can_reach_is_not_dead() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Silent);
+    fixture.seen.peers.insert(address(3), Probe::Unreachable);
     let mut witness = report(2);
     witness.hears = [PeerId(3)].into();
     fixture.seen.peers.insert(address(2), task(witness.clone()));

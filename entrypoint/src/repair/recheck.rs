@@ -80,8 +80,8 @@ impl Controller {
                     self.settings.fresh
                 }
         {
-            observe_cluster::people(&mut view, &context);
-            observe_cluster::people(&mut after, &context);
+            observe_cluster::add_peers(&mut view, &context);
+            observe_cluster::add_peers(&mut after, &context);
             let batch_size = if destructive && first { 1 } else { BATCH_SIZE };
             let mut permitted = Vec::new();
             while permitted.len() < batch_size
@@ -211,7 +211,7 @@ mod tests {
         };
         let dead = Peer {
             liveness,
-            ..context.ourselves.clone()
+            ..context.local_peer.clone()
         };
         context.peers.insert(DEAD, dead.clone());
         let (sender, leadership) = channel::channel(Some(context));
@@ -272,7 +272,7 @@ mod tests {
         };
         assert_eq!(dropped(returns).await, 1);
         assert_eq!(
-            dropped(|context| context.ourselves.details.ending = true).await,
+            dropped(|context| context.local_peer.details.ending = true).await,
             1
         );
     }

@@ -20,7 +20,7 @@ pub(crate) fn node_reports<'a>(
 }
 
 /// Returns the reachable tasks that are not among the `listed` Raft peers.
-pub(crate) fn outside(
+pub(crate) fn waiting_tasks(
     seen: &Observation,
     service: &str,
     listed: &BTreeSet<PeerId>,
@@ -47,9 +47,9 @@ pub(crate) struct Wanted {
     /// The desired task count, if known.
     pub tasks: Option<u32>,
     /// These values come from the ECS API.
-    pub told: bool,
+    pub from_ecs: bool,
     /// ECS has no room to start a task of that revision until another task stops.
-    pub full: bool,
+    pub at_capacity: bool,
     /// The id of the primary deployment.
     pub deployment: Option<String>,
 }
@@ -67,19 +67,19 @@ pub(crate) fn wanted<'a>(
         .collect();
     all.push((task, details));
     all.sort_by_key(|(task, details)| (details.created, *task));
-    let told = details.wanted.as_ref();
-    let told = told.or_else(|| {
+    let from_ecs = details.wanted.as_ref();
+    let from_ecs = from_ecs.or_else(|| {
         all.iter()
             .rev()
             .find_map(|(_, details)| details.wanted.as_ref())
     });
-    if let Some(told) = told {
+    if let Some(from_ecs) = from_ecs {
         return Wanted {
-            revision: Some(told.revision.clone()),
-            tasks: Some(told.tasks),
-            told: true,
-            full: told.full,
-            deployment: told.deployments.as_ref().map(|ids| ids.primary.clone()),
+            revision: Some(from_ecs.revision.clone()),
+            tasks: Some(from_ecs.tasks),
+            from_ecs: true,
+            at_capacity: from_ecs.full,
+            deployment: from_ecs.deployments.as_ref().map(|ids| ids.primary.clone()),
         };
     }
     // Do not fall back to the newest task's revision: it may be the one whose deployment failed.
@@ -87,8 +87,8 @@ pub(crate) fn wanted<'a>(
         return Wanted {
             revision: None,
             tasks: Some(tasks),
-            told: true,
-            full: false,
+            from_ecs: true,
+            at_capacity: false,
             deployment: None,
         };
     }
@@ -96,15 +96,15 @@ pub(crate) fn wanted<'a>(
         Some((_, newest)) if newest.created.is_some() => Wanted {
             revision: newest.revision.clone(),
             tasks: newest.size.or(details.size),
-            told: false,
-            full: false,
+            from_ecs: false,
+            at_capacity: false,
             deployment: None,
         },
         _ => Wanted {
             revision: None,
             tasks: details.size,
-            told: false,
-            full: false,
+            from_ecs: false,
+            at_capacity: false,
             deployment: None,
         },
     }
@@ -151,12 +151,12 @@ mod tests {
         wanted(&"ourselves".into(), own, reports.iter())
     }
 
-    fn wants(revision: Option<&str>, tasks: u32, told: bool) -> Wanted {
+    fn wants(revision: Option<&str>, tasks: u32, from_ecs: bool) -> Wanted {
         Wanted {
             revision: revision.map(str::to_owned),
             tasks: Some(tasks),
-            told,
-            full: false,
+            from_ecs,
+            at_capacity: false,
             deployment: None,
         }
     }

@@ -42,7 +42,7 @@ pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> 
             "grant": service.orders.grant,
             "leaving": service.orders.leaving,
         },
-        "outside": service.outside.iter().map(|(task, waiting)| {
+        "outside": service.waiting_tasks.iter().map(|(task, waiting)| {
             json!({ "task": task, "state": waiting.state, "revision": waiting.details.revision })
         }).collect::<Vec<_>>(),
         "wanted_revision": service.wanted_revision,
@@ -51,7 +51,7 @@ pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> 
             "whole": report.complete,
             "with_one_living_copy": report.single,
             "crowded_in_a_zone": report.crowded,
-            "without_a_living_copy": report.dark.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "without_a_living_copy": report.unavailable.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "lost": report.broken.iter().map(ToString::to_string).collect::<Vec<_>>(),
         },
     })

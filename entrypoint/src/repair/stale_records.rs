@@ -32,7 +32,7 @@ const MAX_PER_SWEEP: usize = 4;
 /// The leader job that stops unreachable tasks and removes stale member records.
 pub(crate) struct StaleRecordRemover {
     client: Client,
-    ledger: StoreRecords,
+    store_records: StoreRecords,
     prober: Prober,
     ecs: Option<Api>,
     /// The tasks for which `StopTask` has succeeded.
@@ -48,7 +48,7 @@ impl StaleRecordRemover {
     /// `client` is for the local Qdrant.
     pub(crate) fn new(
         client: Client,
-        ledger: StoreRecords,
+        store_records: StoreRecords,
         prober: Prober,
         ecs: Option<Api>,
         mode: RepairMode,
@@ -56,7 +56,7 @@ impl StaleRecordRemover {
     ) -> Self {
         Self {
             client,
-            ledger,
+            store_records,
             prober,
             ecs,
             stopped: BTreeSet::new(),
@@ -79,7 +79,7 @@ impl StaleRecordRemover {
         self.last = Some(now);
         // A gap caused by a freeze or a slow read must not count as time without heartbeats.
         let step = step.filter(|step| *step <= self.every() * 2);
-        let (store, own) = self.ledger.census().await;
+        let (store, own) = self.store_records.census().await;
         self.heartbeats.observe(step, &store, own);
         let mut stale = self.heartbeats.still_for(self.loss_timeout, usize::MAX);
         let is_stale = |task: &TaskId| stale.iter().any(|(at, ..)| at == task);
@@ -116,7 +116,7 @@ impl StaleRecordRemover {
         let cluster_identity = observed(metadata::CLUSTER_IDENTITY.read(&self.client).await);
         let losses = metadata::LOSSES.read_or_default(&self.client).await;
         let losses = observed(losses.map(BTreeSet::from_iter));
-        let (store, _) = self.ledger.census().await;
+        let (store, _) = self.store_records.census().await;
         let evidence = RemovalEvidence {
             record,
             still,
@@ -149,7 +149,7 @@ impl StaleRecordRemover {
             );
             return;
         }
-        match self.ledger.forget(task).await {
+        match self.store_records.forget(task).await {
             Ok(()) => tracing::info!(
                 event = events::MEMBER_FORGOTTEN,
                 task = task.to_string(),

@@ -27,7 +27,7 @@ impl UserRecoveries {
         let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));
         let answers = serving.map(|(peer, state)| async move {
             let qdrant = match host_of(&state.uri) {
-                _ if *peer == view.us => Ok(client.clone()),
+                _ if *peer == view.local_peer => Ok(client.clone()),
                 Some(host) => other_qdrant::at(client, host),
                 None => Err(anyhow::anyhow!("the peer's address is unknown")),
             };

@@ -16,11 +16,11 @@ use tokio_util::task::AbortOnDropHandle;
 /// What the reconcile loop passes to the leader jobs while the local Qdrant is a healthy Raft leader.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderContext {
-    pub ourselves: Peer,
+    pub local_peer: Peer,
     /// All peers except the local one.
     pub peers: BTreeMap<PeerId, Peer>,
     /// The service's tasks that are not Raft peers.
-    pub outside: BTreeMap<TaskId, WaitingTask>,
+    pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
     /// The desired task definition as `family:revision`, if known.
     pub wanted_revision: Option<String>,
     /// The id of the primary deployment.
@@ -28,9 +28,9 @@ pub(crate) struct LeaderContext {
     /// The service's desired task count.
     pub wanted_tasks: usize,
     /// The desired state comes from the ECS API.
-    pub told: bool,
+    pub from_ecs: bool,
     /// ECS has no room to start a task of the desired revision until another task stops.
-    pub full: bool,
+    pub at_capacity: bool,
     /// The generation began with a restore that is not known to be finished.
     pub restoring: bool,
     /// When this context was observed.

@@ -40,7 +40,7 @@ struct Record {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PauseError {
     #[error("{0}")]
-    Bad(&'static str),
+    Invalid(&'static str),
     #[error("cannot write key {} to the cluster metadata", KEY.name)]
     Metadata(#[from] MetadataError),
 }
@@ -48,16 +48,16 @@ pub(crate) enum PauseError {
 /// Sets a pause, or replaces the one that is set.
 pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, PauseError> {
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
-        return Err(PauseError::Bad("a pause needs an owner and a reason"));
+        return Err(PauseError::Invalid("a pause needs an owner and a reason"));
     }
     if request.seconds == 0 || request.seconds > LONGEST.as_secs() {
-        return Err(PauseError::Bad(
+        return Err(PauseError::Invalid(
             "a pause must last between one second and seven days",
         ));
     }
     let until = Timestamp::now()
         .checked_add(Duration::from_secs(request.seconds))
-        .map_err(|_| PauseError::Bad("the end of the pause is out of range"))?;
+        .map_err(|_| PauseError::Invalid("the end of the pause is out of range"))?;
     let record = Record {
         format: FORMAT,
         owner: request.owner,

@@ -24,7 +24,7 @@ pub trait BlobWriter: Send {
     /// Makes the blob durable, then visible under its key. Never replaces an existing blob.
     ///
     /// # Errors
-    /// [`StoreError::AlreadyThere`] if another writer published the key first. If [`StoreError::is_unclear`], the blob
+    /// [`StoreError::AlreadyExists`] if another writer published the key first. If [`StoreError::is_unclear`], the blob
     /// may have been published: read it back and compare. After any other error, this writer has published nothing.
     fn finish(self: Box<Self>) -> Result<Stored, StoreError>;
 }

@@ -69,7 +69,7 @@ impl Call {
     }
 
     fn no_answer(&self) -> StoreError {
-        StoreError::NoAnswer {
+        StoreError::Timeout {
             op: self.op,
             path: self.path.clone(),
             after: self.asked.elapsed(),
@@ -224,7 +224,7 @@ impl Pool {
     /// Runs the read-only `work` and returns its result within the deadline.
     ///
     /// # Errors
-    /// Any error from `work`, [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] if an earlier call is hung.
+    /// Any error from `work`, [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] if an earlier call is hung.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         call: Call,
@@ -234,7 +234,7 @@ impl Pool {
         answer.unwrap_or_else(|| Err(call.no_answer()))
     }
 
-    /// Like [`Pool::read`], but for writes: one that starts and then times out returns [`StoreError::Unclear`].
+    /// Like [`Pool::read`], but for writes: one that starts and then times out returns [`StoreError::Indeterminate`].
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         call: Call,

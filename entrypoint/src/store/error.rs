@@ -238,7 +238,7 @@ pub enum StoreError {
     },
     /// The key of a new blob is already taken.
     #[error("store: {path} already exists and is never replaced; nothing was written")]
-    AlreadyThere {
+    AlreadyExists {
         /// The path of the blob.
         path: String,
     },
@@ -258,7 +258,7 @@ pub enum StoreError {
     #[error(
         "store: {op} of {path} may or may not have taken effect; the outcome is unknown until it is read back"
     )]
-    Unclear {
+    Indeterminate {
         /// The write operation.
         op: Op,
         /// The affected path.
@@ -267,9 +267,9 @@ pub enum StoreError {
         source: Box<StoreError>,
     },
     /// The call timed out. For a write, this means that it never started; a write that started and then timed out
-    /// returns [`super::Write::Pending`] or [`StoreError::Unclear`].
+    /// returns [`super::Write::Pending`] or [`StoreError::Indeterminate`].
     #[error("store: {op} of {path} timed out after {after:?}; is the volume reachable?")]
-    NoAnswer {
+    Timeout {
         /// The operation that timed out.
         op: Op,
         /// The key or prefix.
@@ -328,7 +328,7 @@ impl StoreError {
     /// Whether the failed write may have taken effect or still may. If `false`, it definitely had no effect.
     #[must_use]
     pub const fn is_unclear(&self) -> bool {
-        matches!(self, Self::Unclear { .. } | Self::Crashed { .. })
+        matches!(self, Self::Indeterminate { .. } | Self::Crashed { .. })
     }
 
     /// Whether the store is unresponsive, as opposed to returning an error.
@@ -336,7 +336,7 @@ impl StoreError {
     pub const fn is_no_answer(&self) -> bool {
         matches!(
             self,
-            Self::NoAnswer { .. } | Self::Busy { .. } | Self::StillPending { .. }
+            Self::Timeout { .. } | Self::Busy { .. } | Self::StillPending { .. }
         )
     }
 
@@ -379,10 +379,10 @@ impl StoreError {
         matches!(self, Self::Io { source, .. } if source.raw_os_error() == stale)
     }
 
-    /// The underlying error, with any [`StoreError::Unclear`] wrappers removed.
+    /// The underlying error, with any [`StoreError::Indeterminate`] wrappers removed.
     fn root(&self) -> &Self {
         match self {
-            Self::Unclear { source, .. } => source.root(),
+            Self::Indeterminate { source, .. } => source.root(),
             other => other,
         }
     }
@@ -401,7 +401,7 @@ impl StoreError {
 
     /// Wraps this error as the reason why the outcome of a write is unknown.
     pub(crate) fn unclear(self, op: Op, path: &str) -> Self {
-        Self::Unclear {
+        Self::Indeterminate {
             op,
             path: path.to_owned(),
             source: Box::new(self),
@@ -409,12 +409,12 @@ impl StoreError {
     }
 
     /// Classifies an error from a write that was already sent. Explicit refusals are definite failures; any other
-    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Unclear`], because the write may have succeeded.
+    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Indeterminate`], because the write may have succeeded.
     pub(super) fn after_sending(self, op: Op) -> Self {
         match self {
             Self::Io { ref path, .. }
             | Self::Remote { ref path, .. }
-            | Self::Vanished { ref path } => Self::Unclear {
+            | Self::Vanished { ref path } => Self::Indeterminate {
                 op,
                 path: path.clone(),
                 source: Box::new(self),

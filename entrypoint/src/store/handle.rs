@@ -84,7 +84,7 @@ impl StoreHandle {
     /// Async version of [`Store::read`].
     ///
     /// # Errors
-    /// Any store error, [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] if an earlier read is hung.
+    /// Any store error, [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] if an earlier read is hung.
     pub(crate) async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let call = self.call(Op::Read, key.as_str());
         let key = key.clone();
@@ -98,11 +98,12 @@ impl StoreHandle {
         self.run_read(call, move |store| store.list(&prefix)).await
     }
 
-    /// Async version of [`Store::shows`]. Fails like [`StoreHandle::read`].
-    pub(crate) async fn shows(&self, key: &Key) -> Result<bool, StoreError> {
+    /// Async version of [`Store::is_listed`]. Fails like [`StoreHandle::read`].
+    pub(crate) async fn is_listed(&self, key: &Key) -> Result<bool, StoreError> {
         let call = self.call(Op::List, key.as_str());
         let key = key.clone();
-        self.run_read(call, move |store| store.shows(&key)).await
+        self.run_read(call, move |store| store.is_listed(&key))
+            .await
     }
 
     /// Async version of [`Store::folders`]. Fails like [`StoreHandle::read`].

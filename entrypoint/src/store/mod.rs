@@ -98,7 +98,7 @@ pub trait Store: Send + Sync {
     ///
     /// # Errors
     /// See [`Store`].
-    fn shows(&self, key: &Key) -> Result<bool, StoreError>;
+    fn is_listed(&self, key: &Key) -> Result<bool, StoreError>;
 
     /// Lists the names of the folders directly under `prefix` in ascending order, without descending into them.
     /// Symlinks and names that are not valid key segments are omitted. A nonexistent prefix yields an empty list.
@@ -123,7 +123,7 @@ pub trait Store: Send + Sync {
 
     /// How long a blob transfer may stall before it counts as hung, if the backend needs longer than the timeout for
     /// records.
-    fn patience(&self) -> Duration {
+    fn blob_timeout(&self) -> Duration {
         Duration::ZERO
     }
 
@@ -131,7 +131,7 @@ pub trait Store: Send + Sync {
     /// writer removes the partial data, provided that the store is reachable.
     ///
     /// # Errors
-    /// [`StoreError::AlreadyThere`] if the key exists, so that a long upload fails before it starts; otherwise see
+    /// [`StoreError::AlreadyExists`] if the key exists, so that a long upload fails before it starts; otherwise see
     /// [`Store`]. Nothing is written on error.
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError>;
 

@@ -36,8 +36,8 @@ impl Store for ReadOnlyStore {
         self.0.describe()
     }
 
-    fn patience(&self) -> Duration {
-        self.0.patience()
+    fn blob_timeout(&self) -> Duration {
+        self.0.blob_timeout()
     }
 
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
@@ -48,8 +48,8 @@ impl Store for ReadOnlyStore {
         self.0.list(prefix).map_err(read_error)
     }
 
-    fn shows(&self, key: &Key) -> Result<bool, StoreError> {
-        self.0.shows(key).map_err(read_error)
+    fn is_listed(&self, key: &Key) -> Result<bool, StoreError> {
+        self.0.is_listed(key).map_err(read_error)
     }
 
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {

@@ -98,13 +98,13 @@ impl StoreRecords {
     }
 
     /// Creates a second handle for another loop of this task. That loop must not write heartbeats.
-    pub(crate) fn beside(&self) -> Self {
+    pub(crate) fn second_handle(&self) -> Self {
         Self::new(self.store.clone(), self.task.clone())
     }
 
     /// Reads the store. The result is `Unknown`, with the reason, if any part is unreadable or the whole scan times
     /// out.
-    pub(crate) async fn look(&mut self, depth: Depth) -> Observed<Store> {
+    pub(crate) async fn observe(&mut self, depth: Depth) -> Observed<Store> {
         self.read_with_timeout(depth).await.0
     }
 
@@ -206,7 +206,7 @@ impl StoreRecords {
     /// unknown, never as missing.
     async fn ensure_deleted(&self, unseen: &[Key]) -> Result<(), StoreRecordError> {
         for key in unseen {
-            if self.store.shows(key).await? {
+            if self.store.is_listed(key).await? {
                 return Err(StoreRecordError::Unseen(key.to_string()));
             }
         }

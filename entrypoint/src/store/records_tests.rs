@@ -67,7 +67,7 @@ fn member(state: NodeState) -> MemberRecord {
 }
 
 async fn look(records: &mut StoreRecords) -> Store {
-    match records.look(Depth::Full).await {
+    match records.observe(Depth::Full).await {
         Observed::Known(store) => store,
         Observed::Unknown(why) => panic!("{why}"),
     }
@@ -187,7 +187,7 @@ async fn corrupt_and_newer_records_make_the_store_unknown_and_are_named() {
         ),
     ] {
         std::fs::write(&claim, text).unwrap();
-        match records(dir.path(), "b").look(Depth::Full).await {
+        match records(dir.path(), "b").observe(Depth::Full).await {
             Observed::Unknown(why) => {
                 assert!(why.contains("generations/000001/claim.json"), "{why}");
                 assert!(why.contains(word) && why.contains("manually"), "{why}");
@@ -209,19 +209,19 @@ async fn a_manifest_is_a_backup_and_a_plan_is_not() {
     std::fs::write(backup.join("manifest.json"), "{}").unwrap();
     assert_eq!(look(&mut a).await.backups, Some(true));
     // A shallow read does not check for backups and reports `None`.
-    let shallow = a.look(Depth::Generations).await;
+    let shallow = a.observe(Depth::Generations).await;
     assert_eq!(shallow.known().unwrap().backups, None);
     // An unreadable manifest makes the store unknown, instead of counting as no backup.
     std::fs::remove_file(backup.join("manifest.json")).unwrap();
     std::fs::create_dir(backup.join("manifest.json")).unwrap();
-    assert!(a.look(Depth::Full).await.known().is_none());
+    assert!(a.observe(Depth::Full).await.known().is_none());
 }
 
 #[tokio::test]
 async fn a_census_returns_our_heartbeat_and_omits_removed_members() {
     let dir = tempfile::tempdir().unwrap();
     let (mut us, mut other) = (records(dir.path(), "us"), records(dir.path(), "other"));
-    let mut beside = us.beside();
+    let mut beside = us.second_handle();
     assert_eq!(beside.census().await.1, None, "nothing was written yet");
     for heartbeat in 1..=2 {
         us.heartbeat(member(NodeState::Member), Duration::ZERO)
@@ -327,7 +327,7 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
         store.hide(late);
         let handle = StoreHandle::new(store, Duration::from_secs(10));
         match StoreRecords::new(handle, "b".into())
-            .look(Depth::Full)
+            .observe(Depth::Full)
             .await
         {
             Observed::Unknown(why) => {

@@ -12,7 +12,7 @@ use crate::runtime::status::Status;
 /// Returns the active alarms. `interval` is the backup interval, or `None` if backups are disabled.
 pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
     let seen = &status.seen;
-    let mut alarms = seen.strained.clone();
+    let mut alarms = seen.resource_alarms.clone();
     let peers = seen.peers.iter().flat_map(|peers| peers.iter());
     alarms.extend(peers.filter_map(|(id, peer)| node_silent(*id, peer)));
     alarms.extend(

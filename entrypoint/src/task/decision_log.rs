@@ -114,7 +114,7 @@ fn observed(seen: &Observation) -> Value {
             .collect::<BTreeMap<_, _>>(),
         "qdrant": match &seen.child {
             Child::Stopped => json!("stopped"),
-            Child::Resting(why) => json!({ "resting": why }),
+            Child::Backoff(why) => json!({ "resting": why }),
             Child::Running(Observed::Unknown(why)) => json!({ "starting": why }),
             Child::Running(Observed::Known(qdrant)) => json!({
                 "peer_id": qdrant.peer_id,
@@ -152,9 +152,9 @@ fn stored(store: &Store) -> Value {
 
 fn peer(probe: &Probe) -> Value {
     match probe {
-        Probe::Silent => json!("silent"),
-        Probe::Opaque(what) => json!({ "alive": what }),
-        Probe::Unasked(why) => json!({ "not_asked": why }),
+        Probe::Unreachable => json!("silent"),
+        Probe::Inconclusive(what) => json!({ "alive": what }),
+        Probe::NotProbed(why) => json!({ "not_asked": why }),
         Probe::Task {
             report,
             cluster_identity,

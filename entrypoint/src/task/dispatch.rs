@@ -15,7 +15,7 @@ use planner::repair::cluster_view::Peer;
 use qdrant_api::ClusterInfo;
 
 use crate::backup::worker::BackupCall;
-use crate::repair::{self, PeerLook};
+use crate::repair::{self, PeerObservations};
 use crate::runtime::leader::LeaderContext;
 
 use super::Task;
@@ -32,7 +32,7 @@ impl Task {
         let (ChildView::Running(Observed::Known(qdrant)), Some(listed), Some(generation)) =
             (&seen.child, self.qdrant.last(), &decision.generation)
         else {
-            self.posts.send_replace(None);
+            self.leadership.send_replace(None);
             self.watch.blind();
             self.publish_peers(None);
             match seen.child {
@@ -48,7 +48,7 @@ impl Task {
             }
             return;
         };
-        let peers = self.watch.look(PeerLook {
+        let peers = self.watch.observe(PeerObservations {
             step: (passed.time <= self.settings.gap).then_some(passed.time),
             generation,
             listed,
@@ -63,10 +63,10 @@ impl Task {
             && self.health.fault().is_none()
             && qdrant.commits != Some(false)
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
-        let ourselves = {
+        let local_peer = {
             let zone = self.identity.zone.as_deref();
             let details = self.board.borrow().report().details;
-            crate::runtime::cluster::ourselves(
+            crate::runtime::cluster::local_peer(
                 &self.settings.task,
                 zone,
                 self.qdrant.uri(),
@@ -106,18 +106,18 @@ impl Task {
         let began = seen.disk.label.as_ref().is_some_and(|label| label.restore);
         let restoring = began && qdrant.restored != Observed::Known(true);
         let ids = listed.peers.keys().map(|id| PeerId(*id)).collect();
-        let outside = repair::service_view::outside(seen, service, &ids);
+        let waiting_tasks = repair::service_view::waiting_tasks(seen, service, &ids);
         let others = repair::service_view::node_reports(seen, service);
-        let wanted = repair::service_view::wanted(&self.settings.task, &ourselves.details, others);
-        self.posts.send_replace(
+        let wanted = repair::service_view::wanted(&self.settings.task, &local_peer.details, others);
+        self.leadership.send_replace(
             healthy_leader.then_some(LeaderContext {
-                ourselves,
+                local_peer,
                 peers,
-                outside,
+                waiting_tasks,
                 wanted_revision: wanted.revision,
                 deployment: wanted.deployment,
-                told: wanted.told,
-                full: wanted.full,
+                from_ecs: wanted.from_ecs,
+                at_capacity: wanted.at_capacity,
                 restoring,
                 wanted_tasks: usize::try_from(wanted.tasks.unwrap_or(self.config.cluster_size))
                     .unwrap_or(usize::MAX),

@@ -45,7 +45,7 @@ use crate::qdrant::Qdrant;
 use crate::qdrant::process::StopBudget;
 use crate::repair::PeerWatch;
 use crate::runtime::leader::LeaderContext;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use crate::store::records::StoreRecords;
 
 /// A settled controller reads the member records from the store once in this many iterations.
@@ -57,7 +57,7 @@ pub(crate) struct TaskParts {
     pub identity: Identity,
     pub disk: Disk,
     /// This task's access to the cluster records in the store.
-    pub ledger: StoreRecords,
+    pub store_records: StoreRecords,
     pub qdrant: Qdrant,
     pub observer: Observer,
     /// How the time between SIGTERM and SIGKILL is divided among the shutdown steps.
@@ -98,10 +98,10 @@ pub(crate) struct Task {
     pub(crate) memory: TaskMemory,
     pub(crate) health: HealthMemory,
     pub(crate) disk: Disk,
-    pub(crate) ledger: StoreRecords,
+    pub(crate) store_records: StoreRecords,
     pub(crate) qdrant: Qdrant,
     pub(crate) observer: Observer,
-    pub(crate) board: watch::Sender<Board>,
+    pub(crate) board: watch::Sender<SharedStatus>,
     /// The state that heartbeats report until the next decision.
     pub(crate) state: NodeState,
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
@@ -116,7 +116,7 @@ pub(crate) struct Task {
     pub(crate) stop_budget: StopBudget,
     pub(crate) journal: decision_log::Journal,
     pub(crate) watch: PeerWatch,
-    pub(crate) posts: watch::Sender<Option<LeaderContext>>,
+    pub(crate) leadership: watch::Sender<Option<LeaderContext>>,
     pub(crate) protection: Option<ProtectionKeeper>,
     pub(crate) wanted: Option<WantedByEcs>,
     pub(crate) waiting_tasks: WaitingTasks,
@@ -157,7 +157,7 @@ impl Task {
             };
             // Wake up immediately if Qdrant exits.
             let child = self.qdrant.running();
-            let round = self.config.round;
+            let round = self.config.reconcile_interval;
             let admission_requested = async {
                 // Admission requests wake the leader early, but at most once per `ENTRYPOINT_ROUND`.
                 tokio::time::sleep(round).await;
@@ -175,7 +175,7 @@ impl Task {
 
     /// Whether this task runs the controller.
     fn leads(&self) -> bool {
-        self.posts.borrow().is_some()
+        self.leadership.borrow().is_some()
     }
 
     /// Raises an alarm and stops the leader jobs, because no decision is possible without the local disk. Qdrant and
@@ -187,12 +187,12 @@ impl Task {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
         }
-        self.posts.send_replace(None);
+        self.leadership.send_replace(None);
         self.calls.end();
         self.orders.end();
         self.watch.blind();
         self.board.send_modify(|board| {
-            board.turned = Instant::now();
+            board.last_progress = Instant::now();
             board.status.hears.clear();
             // Qdrant is not observed in this state, so other tasks must not rely on it.
             (board.status.is_voter, board.status.role) = (None, None);
@@ -208,7 +208,7 @@ impl Task {
     /// Returns the delay before the next iteration: short while the cluster forms, growing while the task is idle, and
     /// up to one heartbeat for a settled member.
     fn pause(&mut self, acted: bool) -> Duration {
-        let (shortest, longest) = (self.config.round, self.config.heartbeat);
+        let (shortest, longest) = (self.config.reconcile_interval, self.config.heartbeat);
         if acted {
             // Observe the effect of the action soon.
             self.last_activity = Instant::now();
@@ -217,7 +217,7 @@ impl Task {
         if self.memory.dns.arriving() {
             return shortest / 4;
         }
-        if self.qdrant.suspension().is_still() {
+        if self.qdrant.suspension().is_suspended() {
             return shortest;
         }
         if self.settled() {
@@ -242,14 +242,14 @@ impl Task {
 
     async fn round(&mut self) -> Result<Iteration, DiskError> {
         self.board
-            .send_modify(|board| board.turned = Instant::now());
+            .send_modify(|board| board.last_progress = Instant::now());
         if self.disk.finish()? {
             tracing::warn!(
                 event = events::FREED_LATE,
                 "Finished an interrupted cleanup of Qdrant's local files"
             );
         }
-        let disk = self.disk.look()?;
+        let disk = self.disk.observe()?;
         let empty = DiskView {
             served: disk.served,
             ..DiskView::EMPTY
@@ -257,7 +257,7 @@ impl Task {
         if self.last_round.is_none() && disk == empty {
             self.state = NodeState::Empty;
         }
-        let observed = self.look(disk).await;
+        let observed = self.observe_and_decide(disk).await;
         let ObservedRound { seen, decision, .. } = &observed;
         match (decision.ready.is_ok(), seen.disk.served) {
             (true, false) => self.disk.mark_served(&self.settings.task.0)?,
@@ -280,7 +280,7 @@ impl Task {
     }
 
     /// Writes the heartbeat, observes and decides. The caller runs the resulting action.
-    pub(crate) async fn look(&mut self, disk: DiskView) -> ObservedRound {
+    pub(crate) async fn observe_and_decide(&mut self, disk: DiskView) -> ObservedRound {
         self.heartbeat(&disk).await;
         let label = disk.label.clone();
         let wanted_settled = self.settled();
@@ -301,7 +301,7 @@ impl Task {
         };
         let seen = self
             .observer
-            .look(disk, &mut self.ledger, &mut self.qdrant, wanted)
+            .observe(disk, &mut self.store_records, &mut self.qdrant, wanted)
             .await;
         let now = Instant::now();
         let wakes = self.qdrant.suspension().wakes();
@@ -335,7 +335,7 @@ impl Task {
         let service = self.settings.service.clone();
         let mut runner = ActionRunner {
             disk: &self.disk,
-            ledger: &mut self.ledger,
+            store_records: &mut self.store_records,
             qdrant: &mut self.qdrant,
             service: &service,
             stack: self.settings.stack.as_deref(),
@@ -364,7 +364,10 @@ impl Task {
             zone: self.identity.zone.clone(),
             revision: self.identity.revision.clone(),
         };
-        let heartbeat = self.ledger.heartbeat(member, self.config.heartbeat).await;
+        let heartbeat = self
+            .store_records
+            .heartbeat(member, self.config.heartbeat)
+            .await;
         self.journal.store(
             "write the heartbeat to the store",
             heartbeat.err().map(|e| crate::log::chain(&e)),
@@ -376,7 +379,7 @@ impl Task {
         if let (true, Some(label)) = (wanted, &seen.disk.label) {
             self.lease += 1;
             let claim = label.claims().map_or(&label.generation, |(claim, _)| claim);
-            let renewed = self.ledger.renew(claim, self.lease).await;
+            let renewed = self.store_records.renew(claim, self.lease).await;
             failure = renewed.err().map(|error| crate::log::chain(&error));
         }
         self.journal

@@ -89,10 +89,10 @@ impl Observer {
     }
 
     /// Queries DNS, the store and the local Qdrant concurrently, then probes every known address.
-    pub(crate) async fn look(
+    pub(crate) async fn observe(
         &mut self,
         disk: DiskView,
-        ledger: &mut StoreRecords,
+        store_records: &mut StoreRecords,
         qdrant: &mut Qdrant,
         wanted: Wanted<'_>,
     ) -> Observation {
@@ -105,8 +105,8 @@ impl Observer {
         let restoring = label.filter(|label| label.restore);
         let (answer, store, child) = tokio::join!(
             lookup(self.resolver.as_ref()),
-            ledger.look(depth),
-            qdrant.look(wanted.probe_commit, restoring),
+            store_records.observe(depth),
+            qdrant.observe(wanted.probe_commit, restoring),
         );
         if let (Observed::Known(store), Depth::Full) = (&store, depth) {
             self.known = addresses_in(store);

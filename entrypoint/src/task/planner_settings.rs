@@ -21,7 +21,7 @@ pub(super) fn controller_settings(
         surplus_delay: config.ecs_poll * 3,
         // A reachable task responds at least once per heartbeat.
         sight_timeout: config.heartbeat * 5,
-        wanted_factor: config.copies.wanted(),
+        wanted_factor: config.min_replication_factor.wanted(),
         ..Default::default()
     }
 }

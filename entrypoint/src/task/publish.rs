@@ -41,7 +41,7 @@ impl Task {
             ));
         }
         if let Some(keeper) = &self.protection {
-            keeper.wish(wanted_state);
+            keeper.set_desired(wanted_state);
             let alarm = keeper.alarm();
             alarms.extend(alarm.map(|text| Raised::new(AlarmName::NotProtected, text)));
         }
@@ -92,7 +92,7 @@ impl Task {
         // During shutdown, keep the phase, reason and readiness that the shutdown code has set.
         let ending = self.ending;
         let info = self.qdrant.last();
-        let suspended = self.qdrant.suspension().is_still();
+        let suspended = self.qdrant.suspension().is_suspended();
         let child = self.qdrant.describe();
         let hears = self.watch.hears();
         let store_failures: Vec<_> = self.journal.store_troubles().collect();
@@ -105,9 +105,9 @@ impl Task {
             layout: self.qdrant.inspection().layout,
             unloaded: self.qdrant.unloaded(),
         };
-        let store_write = self.ledger.heartbeat_took();
+        let store_write = self.store_records.heartbeat_took();
         self.board.send_modify(|board| {
-            board.turned = Instant::now();
+            board.last_progress = Instant::now();
             let status = &mut board.status;
             let phase = decision.phase.to_string();
             if !ending && status.phase != phase {

@@ -20,7 +20,7 @@ use crate::platform::vitals::Sampler;
 use crate::repair::content::ContentVerifier;
 use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
 use crate::runtime::leader;
-use crate::runtime::status::{Board, Status};
+use crate::runtime::status::{SharedStatus, Status};
 use crate::task::decision_log;
 
 use super::planner_settings::{controller_settings, settings};
@@ -41,9 +41,9 @@ macro_rules! cloning {
 const VITALS_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs separately from the reconcile loop, so that a hung file system cannot block the loop.
-async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
+async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<SharedStatus>) {
     loop {
-        crate::platform::heap::give_back();
+        crate::platform::heap::trim();
         let pid = board
             .borrow()
             .status
@@ -53,7 +53,7 @@ async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
         let (vitals, alarms) = sampler.sample(pid).await;
         // The next iteration of the reconcile loop reports it.
         board.send_if_modified(|board| {
-            (board.status.vitals, board.status.seen.strained) = (vitals, alarms);
+            (board.status.vitals, board.status.seen.resource_alarms) = (vitals, alarms);
             false
         });
         tokio::time::sleep(VITALS_PAUSE).await;
@@ -62,12 +62,12 @@ async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
 
 impl Task {
     /// Starts the background jobs. Returns the task, a receiver for its status, and the canary runner.
-    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<Board>, Canary) {
+    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<SharedStatus>, Canary) {
         let TaskParts {
             config,
             identity,
             disk,
-            ledger,
+            store_records,
             qdrant,
             observer,
             stop_budget,
@@ -102,22 +102,25 @@ impl Task {
             )
         };
         let state = status.state;
-        let (board, reader) = watch::channel(Board {
+        let (board, reader) = watch::channel(SharedStatus {
             status,
-            turned: Instant::now(),
+            last_progress: Instant::now(),
         });
         let repair_settings = controller_settings(&config);
         let (leadership_sender, leadership) = watch::channel(None);
-        let (client, mode) = (qdrant.client(), config.heal);
+        let (client, mode) = (qdrant.client(), config.repair_mode);
         let controller = leader::spawn(
             &leadership,
             cloning!(client, repair_settings, board, leadership => Controller::new(client, repair_settings, mode, board, leadership)),
         );
-        let (records, prober, loss_timeout) =
-            (ledger.beside(), observer.prober(), config.loss_timeout);
+        let (records, prober, loss_timeout) = (
+            store_records.second_handle(),
+            observer.prober(),
+            config.loss_timeout,
+        );
         let sweeper = leader::spawn(
             &leadership,
-            cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.beside(), prober, ecs, mode, loss_timeout)),
+            cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
         );
         let findings = Findings::new(board.clone());
         let (interval, ordered_writes) = (
@@ -159,7 +162,7 @@ impl Task {
         let backups = retention_settings(&config).map(|kept| {
             let scheduled = scheduler::Settings {
                     kept,
-                    mode: config.heal,
+                    mode: config.repair_mode,
                     task: settings.task.clone(),
                     repository: config.uses_repository(),
                     storage: config.qdrant.storage_path.clone(),
@@ -194,7 +197,7 @@ let scheduler = cloning!(scheduled, client, backup_store, board, leadership => B
             settings,
             memory: TaskMemory::default(),
             disk,
-            ledger,
+            store_records,
             qdrant,
             observer,
             board,
@@ -209,7 +212,7 @@ let scheduler = cloning!(scheduled, client, backup_store, board, leadership => B
             stop_budget,
             journal: decision_log::Journal::default(),
             watch: PeerWatch::new(repair_settings),
-            posts: leadership_sender,
+            leadership: leadership_sender,
             protection,
             wanted,
             waiting_tasks,

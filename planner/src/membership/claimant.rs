@@ -140,7 +140,7 @@ fn advance_claim(seen: &Observation, claim_seen: bool) -> Decision {
         (Child::Stopped, true) => {
             Decision::act(Phase::Founding, Action::StartFounder, Reason::QdrantStopped)
         }
-        (Child::Resting(why), true) => {
+        (Child::Backoff(why), true) => {
             Decision::wait(Phase::Founding, Reason::Resting(why.clone()))
         }
         (Child::Running(Observed::Known(qdrant)), true) if qdrant.leads => {
@@ -184,7 +184,7 @@ fn discard_claim(seen: &Observation, why: DiscardReason, reason: Reason) -> Deci
         _ if seen.disk.collections => {
             Decision::wait(Phase::Fenced, reason).alarm(Alarm::RemovedWithData)
         }
-        Child::Stopped | Child::Resting(_) => {
+        Child::Stopped | Child::Backoff(_) => {
             Decision::act(Phase::Fenced, Action::Discard(why), reason)
         }
     }

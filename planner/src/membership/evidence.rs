@@ -61,10 +61,12 @@ fn blocking_reason(
 ) -> Option<String> {
     match seen.peers.get(&address) {
         // An unreachable address in DNS may be a starting task or a frozen member.
-        None | Some(Probe::Silent) => {
+        None | Some(Probe::Unreachable) => {
             listed.then(|| format!("{address} is listed in DNS but unreachable"))
         }
-        Some(Probe::Opaque(what) | Probe::Unasked(what)) => Some(format!("{address}: {what}")),
+        Some(Probe::Inconclusive(what) | Probe::NotProbed(what)) => {
+            Some(format!("{address}: {what}"))
+        }
         Some(Probe::Task { report, .. }) if report.service != settings.service => {
             listed.then(|| format!("{address} belongs to service {:?}", report.service))
         }
@@ -76,7 +78,7 @@ fn blocking_reason(
 /// Finds an address whose probe was inconclusive. It must count as neither unreachable nor empty.
 pub(crate) fn unreadable_peer(seen: &Observation) -> Option<(IpAddr, &str)> {
     seen.peers.iter().find_map(|(address, probe)| match probe {
-        Probe::Opaque(what) | Probe::Unasked(what) => Some((*address, what.as_str())),
+        Probe::Inconclusive(what) | Probe::NotProbed(what) => Some((*address, what.as_str())),
         _ => None,
     })
 }

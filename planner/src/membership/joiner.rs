@@ -78,7 +78,7 @@ fn rules(
         Child::Running(Observed::Unknown(_)) => {
             Decision::wait(Phase::Joining, Reason::QdrantStarting)
         }
-        Child::Resting(why) => Decision::wait(Phase::Joining, Reason::Resting(why.clone())),
+        Child::Backoff(why) => Decision::wait(Phase::Joining, Reason::Resting(why.clone())),
         // A Raft term shows that the peer has already joined, so it needs no `--bootstrap` (docs/qdrant.md).
         Child::Stopped if seen.disk.joined => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)

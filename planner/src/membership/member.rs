@@ -138,7 +138,7 @@ fn run_member(
             return serve(settings, memory, seen, label, qdrant);
         }
         Child::Stopped => Decision::act(Phase::Member, Action::StartMember, Reason::QdrantStopped),
-        Child::Resting(why) => Decision::wait(Phase::Member, Reason::Resting(why.clone())),
+        Child::Backoff(why) => Decision::wait(Phase::Member, Reason::Resting(why.clone())),
         Child::Running(Observed::Unknown(_)) => {
             Decision::wait(Phase::Member, Reason::QdrantStarting)
         }

@@ -86,7 +86,7 @@ pub(crate) fn join(
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if let Child::Resting(why) = &seen.child {
+    if let Child::Backoff(why) = &seen.child {
         return Decision::wait(Phase::Joining, Reason::Resting(why.clone()))
             .state(NodeState::Joining);
     }

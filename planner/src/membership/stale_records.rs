@@ -163,10 +163,10 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         return refuse(format!("it is still peer {peer}"));
     }
     match seen.there {
-        Probe::Silent => Ok(()),
+        Probe::Unreachable => Ok(()),
         Probe::Task { report, .. } if report.task == *task => refuse("it is reachable".to_owned()),
         Probe::Task { .. } => Ok(()),
-        Probe::Opaque(why) => refuse(format!("something responds at its address: {why}")),
-        Probe::Unasked(why) => refuse(format!("its address could not be probed: {why}")),
+        Probe::Inconclusive(why) => refuse(format!("something responds at its address: {why}")),
+        Probe::NotProbed(why) => refuse(format!("its address could not be probed: {why}")),
     }
 }

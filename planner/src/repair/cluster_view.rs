@@ -9,13 +9,13 @@ use crate::observed::Observed;
 use crate::records::{ControllerOrders, NodeDetails, NodeState, Protection};
 use crate::repair::action::RepairAction;
 use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::{ComparedCopies, MissingData};
+use crate::repair::missing_writes::{ComparedReplicas, MissingData};
 
 /// The cluster state observed in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
     /// The peer on the controller's own task.
-    pub us: PeerId,
+    pub local_peer: PeerId,
     /// Whether a test write committed in this iteration: the only proof that consensus works (docs/qdrant.md).
     pub commits: Observed<bool>,
     /// Set while the controller is paused.
@@ -43,9 +43,9 @@ pub struct ServiceView {
     pub deployment: Option<String>,
     /// The desired count comes from the ECS API. Otherwise it comes from a task's configuration at startup, which
     /// goes stale when the service is scaled.
-    pub told: bool,
+    pub from_ecs: bool,
     /// ECS has no capacity to start a task of the target revision until another task stops.
-    pub full: bool,
+    pub at_capacity: bool,
     /// The initial cluster formation has finished. Until then, tasks join without waiting for permission.
     pub complete: bool,
     /// The controller's current orders.
@@ -53,7 +53,7 @@ pub struct ServiceView {
     /// The error if the orders cannot be read. No order is then written or cleared.
     pub orders_unread: Option<String>,
     /// Reachable tasks that are not Raft members.
-    pub outside: BTreeMap<TaskId, WaitingTask>,
+    pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
     /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
     /// rejoined yet.
     pub survivors: BTreeSet<PeerId>,
@@ -62,7 +62,7 @@ pub struct ServiceView {
     /// Shards known to be small enough for a peer to transfer several at once.
     pub small: BTreeMap<CollectionName, BTreeSet<ShardId>>,
     /// The extra replicas that the controller created to replace unreachable ones.
-    pub extra: ExtraCopies,
+    pub extra: ExtraReplicas,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
     pub remembered: BTreeSet<CollectionName>,
 }
@@ -151,32 +151,32 @@ pub struct Shard {
     /// The user's shard key, with custom sharding.
     pub key: Option<String>,
     /// The replicas, by the peer that holds each.
-    pub copies: BTreeMap<PeerId, Copy>,
+    pub replicas: BTreeMap<PeerId, Replica>,
 }
 
 /// One replica of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copy {
+pub struct Replica {
     /// The replica state in consensus.
-    pub state: CopyState,
+    pub state: ReplicaState,
     /// The replica's size, if known.
     pub bytes: Option<u64>,
     /// How long the replica has not been Active, by the local clock; zero if it is Active.
-    pub unwell: Duration,
+    pub inactive_for: Duration,
     /// The data that this replica is known to be missing compared with the others.
-    pub lacks: Option<MissingData>,
+    pub missing_data: Option<MissingData>,
 }
 
 /// A replica state, reduced to what the planner distinguishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyState {
+pub enum ReplicaState {
     /// Fully synchronised and serving reads and writes.
     Active,
     /// Any other state, including those that this version does not know.
     Other(String),
 }
 
-impl CopyState {
+impl ReplicaState {
     /// Parses Qdrant's name for a replica state.
     pub fn parse(name: &str) -> Self {
         match name {
@@ -203,10 +203,10 @@ pub struct Transfer {
     pub stalled: Duration,
 }
 
-impl Copy {
+impl Replica {
     /// Whether the replica is Active.
     pub fn is_active(&self) -> bool {
-        self.state == CopyState::Active
+        self.state == ReplicaState::Active
     }
 }
 
@@ -214,11 +214,16 @@ impl Shard {
     /// Whether the replica on `peer` is missing data while a peer that is not dead has a complete Active replica.
     /// Using this replica as a source, or keeping only this one, would lose that data.
     pub(crate) fn has_better_replica(&self, view: &ClusterView, peer: PeerId) -> bool {
-        let complete = |copy: &Copy| copy.lacks.is_none();
-        let lacks = self.copies.get(&peer).is_some_and(|copy| !complete(copy));
-        let mut others = self.copies.iter().filter(|(other, _)| **other != peer);
-        lacks
-            && others.any(|(other, copy)| copy.is_active() && complete(copy) && !view.dead(*other))
+        let complete = |replica: &Replica| replica.missing_data.is_none();
+        let incomplete = self
+            .replicas
+            .get(&peer)
+            .is_some_and(|replica| !complete(replica));
+        let mut others = self.replicas.iter().filter(|(other, _)| **other != peer);
+        incomplete
+            && others.any(|(other, replica)| {
+                replica.is_active() && complete(replica) && !view.dead(*other)
+            })
     }
 }
 
@@ -271,10 +276,10 @@ impl ClusterView {
             for name in &member.details.health.unloaded {
                 if let Some(Observed::Known(collection)) = all.get_mut(&name.collection)
                     && let Some(shard) = collection.shards.get_mut(&name.shard)
-                    && let Some(replica) = shard.copies.get_mut(peer).filter(|it| it.is_active())
+                    && let Some(replica) = shard.replicas.get_mut(peer).filter(|it| it.is_active())
                 {
-                    replica.state = CopyState::Other("Unloaded".to_owned());
-                    replica.unwell = Duration::MAX;
+                    replica.state = ReplicaState::Other("Unloaded".to_owned());
+                    replica.inactive_for = Duration::MAX;
                 }
             }
         }
@@ -294,7 +299,7 @@ impl ClusterView {
             RepairAction::DropReplica { shard, peer } => {
                 let collection = self.collection_mut(&shard.collection);
                 if let Some(replica_set) = collection.and_then(|c| c.shards.get_mut(&shard.shard)) {
-                    replica_set.copies.remove(peer);
+                    replica_set.replicas.remove(peer);
                 }
             }
             RepairAction::Replicate { shard, from, to } => {
@@ -323,13 +328,13 @@ impl ClusterView {
             return;
         };
         let needed = needed(shard);
-        let recovering = Copy {
-            state: CopyState::Other("Partial".to_owned()),
-            bytes: shard.copies.get(&from).and_then(|copy| copy.bytes),
-            unwell: Duration::ZERO,
-            lacks: None,
+        let recovering = Replica {
+            state: ReplicaState::Other("Partial".to_owned()),
+            bytes: shard.replicas.get(&from).and_then(|replica| replica.bytes),
+            inactive_for: Duration::ZERO,
+            missing_data: None,
         };
-        shard.copies.insert(to, recovering);
+        shard.replicas.insert(to, recovering);
         if let Some(disk) = self.peers.get_mut(&to).and_then(|peer| peer.disk.as_mut()) {
             disk.free = disk.free.saturating_sub(needed);
         }
@@ -361,13 +366,17 @@ impl ClusterView {
             .values()
             .filter(|p| !p.liveness.is_dead())
             .map(|p| &p.details);
-        let outside = self.service.outside.values().map(|task| &task.details);
+        let outside = self
+            .service
+            .waiting_tasks
+            .values()
+            .map(|task| &task.details);
         let revisions: BTreeSet<_> = peers
             .chain(outside)
             .filter_map(|s| s.revision.as_ref())
             .collect();
         self.wanted_tasks
-            .filter(|_| self.service.told || revisions.len() > 1)
+            .filter(|_| self.service.from_ecs || revisions.len() > 1)
     }
 
     /// The number of tasks that report ready for traffic, whether or not they are Raft members.
@@ -377,7 +386,7 @@ impl ClusterView {
             .values()
             .filter(|p| p.liveness == Liveness::Alive);
         let peers = peers.filter(|p| p.details.ready).count();
-        let outside = self.service.outside.values();
+        let outside = self.service.waiting_tasks.values();
         peers + outside.filter(|task| task.details.ready).count()
     }
 
@@ -403,7 +412,7 @@ pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
 impl Peer {
     /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
     /// towards the desired replicas and receive new ones.
-    pub(crate) fn stays(&self) -> bool {
+    pub(crate) fn is_eligible(&self) -> bool {
         self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
     }
 
@@ -418,14 +427,18 @@ impl Peer {
     }
 
     /// Whether the peer is alive and shutting down.
-    pub fn ends(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.liveness == Liveness::Alive && self.details.ending
     }
 }
 
 /// The disk space needed to receive a replica: twice its size, because the snapshot is unpacked next to itself.
 pub(crate) fn needed(shard: &Shard) -> u64 {
-    let bytes = shard.copies.values().filter_map(|copy| copy.bytes).max();
+    let bytes = shard
+        .replicas
+        .values()
+        .filter_map(|replica| replica.bytes)
+        .max();
     bytes.unwrap_or(0).saturating_mul(2)
 }
 
@@ -433,37 +446,37 @@ pub(crate) fn needed(shard: &Shard) -> u64 {
 const REQUIRED_MATCHES: usize = 2;
 
 /// The shards for which the controller created extra replicas.
-pub type ExtraCopies = BTreeMap<ShardRef, ExtraCopyCount>;
+pub type ExtraReplicas = BTreeMap<ShardRef, ExtraReplicaCount>;
 
 /// A shard's extra replicas, and the progress of the comparisons required before one is dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExtraCopyCount {
+pub struct ExtraReplicaCount {
     /// The number of extra replicas that the controller created.
-    pub copies: usize,
+    pub replicas: usize,
     /// The peers whose replicas were last found identical.
     holders: BTreeSet<PeerId>,
     /// The number of consecutive comparisons that found them identical while the shard stayed healthy.
     agreed: usize,
 }
 
-impl ExtraCopyCount {
+impl ExtraReplicaCount {
     /// A count of extra replicas that have not been compared yet.
-    pub fn of(copies: usize) -> Self {
+    pub fn of(replicas: usize) -> Self {
         Self {
-            copies,
+            replicas,
             ..Self::default()
         }
     }
 
     /// Whether enough consecutive comparisons found all current replicas identical.
     pub fn agree(&self, shard: &Shard) -> bool {
-        self.agreed >= REQUIRED_MATCHES && self.holders.iter().eq(shard.copies.keys())
+        self.agreed >= REQUIRED_MATCHES && self.holders.iter().eq(shard.replicas.keys())
     }
 
     /// Records the shard's health and the result of a comparison, if one ran.
-    pub(super) fn compare(&mut self, complete: bool, found: Option<&ComparedCopies>) {
-        let agree = |found: &ComparedCopies| found.values().all(Option::is_none);
-        let again = |found: &ComparedCopies| agree(found) && self.holders.iter().eq(found.keys());
+    pub(super) fn compare(&mut self, complete: bool, found: Option<&ComparedReplicas>) {
+        let agree = |found: &ComparedReplicas| found.values().all(Option::is_none);
+        let again = |found: &ComparedReplicas| agree(found) && self.holders.iter().eq(found.keys());
         if !complete || !found.is_none_or(again) {
             self.agreed = 0;
         }

@@ -65,7 +65,7 @@ pub enum Concern {
     #[display(
         "the controller cannot read the cluster state, so repairs and task admission have stopped: run `entrypoint plan` for the reason"
     )]
-    Blind,
+    ClusterUnreadable,
     /// The shard is recorded as lost; only a restore brings its data back.
     #[display("all replicas of shard {_0} are lost: restore or delete its collection")]
     Lost(ShardRef),
@@ -73,7 +73,7 @@ pub enum Concern {
     #[display(
         "shard {_0} has no Active replica on a reachable peer: check the tasks that held its replicas"
     )]
-    Dark(ShardRef),
+    Unavailable(ShardRef),
     /// A new task has the address of a dead peer that held a shard's last replica, and so cannot join.
     #[display(
         "dead peer {_0} held the only replica of a shard, and the new task with the same IP address cannot join until ENTRYPOINT_LOST_COPY_TIMEOUT expires: stop that task so that ECS starts one with another address"
@@ -133,7 +133,7 @@ impl Concerns {
         // progressing or reports no progress data. The transfer's own clock only stops during a pause.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
-        let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.patience);
+        let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.grace_period);
         let clock_stopped = |concern: &Concern| match concern {
             Concern::Stuck(ConcernSubject::Transfer { .. }) => paused,
             Concern::Stuck(_) => paused || busy,
@@ -147,7 +147,7 @@ impl Concerns {
         }
         for concern in now {
             if let Concern::Lost(shard) = &concern {
-                self.all.remove(&Concern::Dark(shard.clone()));
+                self.all.remove(&Concern::Unavailable(shard.clone()));
             }
             self.all.entry(concern).or_default().unseen = Duration::ZERO;
         }
@@ -159,7 +159,7 @@ impl Concerns {
     /// Records an iteration in which the cluster state could not be read, `step` after the previous one. Problems
     /// observed earlier remain.
     pub fn blind(&mut self, step: Duration) {
-        let timer = self.all.entry(Concern::Blind).or_default();
+        let timer = self.all.entry(Concern::ClusterUnreadable).or_default();
         timer.age = timer.age.saturating_add(step);
         timer.unseen = Duration::ZERO;
     }
@@ -168,8 +168,8 @@ impl Concerns {
     pub fn alarms(&self, settings: &ControllerSettings) -> Vec<Concern> {
         let is_due = |(concern, timer): &(&Concern, &ConcernTimer)| match concern {
             Concern::Lost(_) | Concern::Fails(_) => true,
-            Concern::Dark(_) | Concern::Blind | Concern::Occupied(_) => {
-                timer.age >= settings.patience
+            Concern::Unavailable(_) | Concern::ClusterUnreadable | Concern::Occupied(_) => {
+                timer.age >= settings.grace_period
             }
             // Qdrant reports progress for only one transfer method, so allow transfers much longer.
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
@@ -186,10 +186,13 @@ impl Concerns {
 fn concerns(plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     let report = &plan.report;
     let lost = report.broken.iter().cloned().map(Concern::Lost);
-    let dark = report.dark.iter().filter(|s| !report.broken.contains(s));
-    let dark = dark.cloned().map(Concern::Dark);
+    let unavailable = report
+        .unavailable
+        .iter()
+        .filter(|s| !report.broken.contains(s));
+    let unavailable = unavailable.cloned().map(Concern::Unavailable);
     let stuck = plan.waiting_on.iter().filter_map(subject);
-    lost.chain(dark).chain(stuck.map(Concern::Stuck))
+    lost.chain(unavailable).chain(stuck.map(Concern::Stuck))
 }
 
 /// A candidate problem for every transfer in progress, whether or not a repair is waiting for it.
@@ -257,7 +260,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
         | Waiting::LastCopies { .. }
         | Waiting::Replacement { .. }
         | Waiting::BalanceLater { .. }
-        | Waiting::ExtraCopies { .. }
+        | Waiting::ExtraReplicas { .. }
         | Waiting::Granted(_)
         | Waiting::Goes(_) => None,
     }
@@ -293,9 +296,9 @@ impl Concern {
     /// The alarm that this problem raises.
     pub fn name(&self) -> AlarmName {
         match self {
-            Self::Blind => AlarmName::RepairBlind,
+            Self::ClusterUnreadable => AlarmName::RepairBlind,
             Self::Lost(_) => AlarmName::ShardLost,
-            Self::Dark(_) => AlarmName::ShardUnavailable,
+            Self::Unavailable(_) => AlarmName::ShardUnavailable,
             Self::Occupied(_) => AlarmName::AddressOccupied,
             Self::Stuck(_) => AlarmName::RepairStuck,
             Self::Fails(_) => AlarmName::RepairFails,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::PeerId;
-use crate::repair::missing_writes::{ComparedCopies, IncompleteCopies, MissingData, Ticks};
+use crate::repair::missing_writes::{ComparedReplicas, IncompleteCopies, MissingData, Ticks};
 
 /// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
@@ -338,7 +338,7 @@ impl Tally {
     }
 
     /// The replica marks to store in the cluster metadata to carry out a verdict.
-    pub fn marks(&self, verdict: &Verdict) -> ComparedCopies {
+    pub fn marks(&self, verdict: &Verdict) -> ComparedReplicas {
         let replicas = self.replicas.iter().copied();
         match verdict {
             Verdict::Equal => replicas.map(|peer| (peer, None)).collect(),
@@ -347,7 +347,7 @@ impl Tally {
                 replicas.map(|peer| (peer, mark(peer))).collect()
             }
             Verdict::Rewrite(peer) => [(*peer, Some(MissingData::Unclear))].into(),
-            Verdict::Inconclusive | Verdict::Alarm => ComparedCopies::new(),
+            Verdict::Inconclusive | Verdict::Alarm => ComparedReplicas::new(),
         }
     }
 }

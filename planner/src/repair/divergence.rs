@@ -65,7 +65,7 @@ struct ShardState {
 impl Divergence {
     /// Records one comparison, and returns the shard's state if it changed. `ticks` is `None` unless every
     /// replica is Active and answered.
-    pub fn look(
+    pub fn record(
         &mut self,
         shard: &ShardRef,
         ticks: Option<BTreeMap<PeerId, Ticks>>,

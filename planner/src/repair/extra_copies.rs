@@ -10,40 +10,40 @@ use std::collections::BTreeMap;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::missing_writes::ComparedCopies;
+use crate::repair::missing_writes::ComparedReplicas;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
-pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
+pub use crate::repair::cluster_view::{ExtraReplicaCount, ExtraReplicas};
 
 /// Updates the counts after `action`, planned from `view`, was sent to Qdrant.
-pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction) {
+pub fn begun(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairAction) {
     match action {
         RepairAction::Replicate { shard, to, .. } => {
             let Some(replica_set) = view.shard(shard) else {
                 return;
             };
-            let holders = replica_set.copies.keys();
+            let holders = replica_set.replicas.keys();
             let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_stay));
-            if !replica_set.copies.contains_key(to) && holders.count() >= wanted(view, shard) {
-                extra.entry(shard.clone()).or_default().copies += 1;
+            if !replica_set.replicas.contains_key(to) && holders.count() >= wanted(view, shard) {
+                extra.entry(shard.clone()).or_default().replicas += 1;
             }
         }
         // Whichever replica is dropped, one that the controller created takes its place.
         RepairAction::DropReplica { shard, .. } => {
             if let Some(extra) = extra.get_mut(shard) {
-                extra.copies = extra.copies.saturating_sub(1);
+                extra.replicas = extra.replicas.saturating_sub(1);
             }
         }
         _ => {}
     }
-    extra.retain(|_, extra| extra.copies > 0);
+    extra.retain(|_, extra| extra.replicas > 0);
 }
 
 /// Records the comparison results since the last iteration, and forgets extra replicas that were removed by other
 /// means. Counts for unreadable collections are unchanged.
 pub fn observe(
-    extra: &mut ExtraCopies,
-    found: &BTreeMap<ShardRef, ComparedCopies>,
+    extra: &mut ExtraReplicas,
+    found: &BTreeMap<ShardRef, ComparedReplicas>,
     view: &ClusterView,
 ) {
     let unread = |name: &CollectionName| match view.collections.known() {
@@ -56,10 +56,12 @@ pub fn observe(
             replica_set.is_some_and(|replica_set| ShardHealth::of(view, replica_set).is_complete());
         extra.compare(complete, found.get(shard));
         if !unread(&shard.collection) {
-            let listed = replica_set.map_or(0, |replica_set| replica_set.copies.len());
-            extra.copies = listed.saturating_sub(wanted(view, shard)).min(extra.copies);
+            let listed = replica_set.map_or(0, |replica_set| replica_set.replicas.len());
+            extra.replicas = listed
+                .saturating_sub(wanted(view, shard))
+                .min(extra.replicas);
         }
-        extra.copies > 0
+        extra.replicas > 0
     });
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct PeerLoad<'a> {
     /// The peer's task has ECS task protection.
     pub(crate) protected: bool,
     /// Replicas across all collections.
-    pub(crate) copies: u32,
+    pub(crate) replicas: u32,
     /// The total size of the replicas whose size is known.
     pub(crate) bytes: u64,
 }
@@ -37,7 +37,7 @@ pub(crate) struct ClusterCounts<'a> {
 
 impl<'a> ClusterCounts<'a> {
     pub(crate) fn of(view: &'a ClusterView) -> Self {
-        let eligible = view.peers.iter().filter(|(_, member)| member.stays());
+        let eligible = view.peers.iter().filter(|(_, member)| member.is_eligible());
         let mut facts = Self {
             eligible: eligible
                 .map(|(peer, member)| {
@@ -46,7 +46,7 @@ impl<'a> ClusterCounts<'a> {
                         zone: member.zone.as_ref(),
                         disk: member.disk,
                         protected: member.is_protected(),
-                        copies: 0,
+                        replicas: 0,
                         bytes: 0,
                     };
                     (*peer, candidate)
@@ -66,14 +66,14 @@ impl<'a> ClusterCounts<'a> {
         for (name, collection) in view.known() {
             let spread = facts.spread.entry(name).or_default();
             for (id, shard) in &collection.shards {
-                for (peer, copy) in &shard.copies {
+                for (peer, replica) in &shard.replicas {
                     *spread.entry(*peer).or_insert(0) += 1;
-                    facts.sized &= copy.bytes.is_some();
+                    facts.sized &= replica.bytes.is_some();
                     match facts.eligible.get_mut(peer) {
                         Some(candidate) => {
-                            candidate.copies += 1;
+                            candidate.replicas += 1;
                             candidate.bytes =
-                                candidate.bytes.saturating_add(copy.bytes.unwrap_or(0));
+                                candidate.bytes.saturating_add(replica.bytes.unwrap_or(0));
                         }
                         None => facts
                             .on_other_peers
@@ -100,7 +100,7 @@ impl<'a> ClusterCounts<'a> {
         }
         let needed = view.shard(name).map_or(0, needed);
         if let Some(candidate) = self.eligible.get_mut(&peer) {
-            candidate.copies += 1;
+            candidate.replicas += 1;
             candidate.bytes = candidate.bytes.saturating_add(needed / 2);
             if let Some(disk) = &mut candidate.disk {
                 disk.free = disk.free.saturating_sub(needed);

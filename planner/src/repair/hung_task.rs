@@ -11,7 +11,7 @@ use crate::repair::settings::ControllerSettings;
 pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(PeerId, TaskId)> {
     let mut peers = view.peers.iter();
     peers.find_map(|(peer, member)| match member.liveness {
-        Liveness::Hung { lasted } if lasted >= settings.patience => {
+        Liveness::Hung { lasted } if lasted >= settings.grace_period => {
             Some((*peer, member.task.clone()?))
         }
         _ => None,
@@ -25,7 +25,7 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
     if changes_allowed(view).is_err() || view.unknown().is_some() {
         return None;
     }
-    let stays = |peer: PeerId| view.peers.get(&peer).is_some_and(Peer::stays);
+    let is_eligible = |peer: PeerId| view.peers.get(&peer).is_some_and(Peer::is_eligible);
     let safe = |collection: u32, others: usize| {
         // Require at least two other replicas: with only one, a single further failure would lose the shard.
         let wanted = collection.saturating_sub(1).max(2);
@@ -37,13 +37,17 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
             let shard = collection.shards.get(&name.shard);
             let others = shard.map_or(0, |shard| {
                 replacement_peers(shard, peer)
-                    .filter(|other| stays(*other))
+                    .filter(|other| is_eligible(*other))
                     .count()
             });
             !collection.resharding && safe(collection.factor, others)
         })
     });
     let voters = view.peers.values().filter(|member| member.voter).count();
-    let alive = view.peers.values().filter(|member| member.stays()).count();
+    let alive = view
+        .peers
+        .values()
+        .filter(|member| member.is_eligible())
+        .count();
     (replaced && alive * 2 > voters).then_some(task)
 }

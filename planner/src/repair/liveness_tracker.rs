@@ -36,9 +36,9 @@ pub enum PeerAnswer {
     /// The peer responded.
     Answers,
     /// Nothing responded.
-    Silent,
+    Unreachable,
     /// The probe failed because of a local error, described here.
-    Unclear(String),
+    NotProbed(String),
     /// The response was not usable, as described here. It may come from an unrelated host that reused the address, or
     /// from the peer itself with a different API key.
     Unreadable(String),
@@ -220,12 +220,12 @@ impl PeerTimers {
         let mut unknown_responder = None;
         for answer in [&seen.qdrant, &seen.pid1] {
             match answer {
-                PeerAnswer::Unclear(why) => {
+                PeerAnswer::NotProbed(why) => {
                     (self.unreachable, self.unidentified) = Default::default();
                     return Err(UnsureReason::CouldNotAsk(why.clone()));
                 }
                 PeerAnswer::Unreadable(why) => unknown_responder = Some(why),
-                PeerAnswer::Answers | PeerAnswer::Silent => {}
+                PeerAnswer::Answers | PeerAnswer::Unreachable => {}
             }
         }
         self.unidentified += step;

@@ -9,7 +9,7 @@ use crate::ids::PeerId;
 use crate::ids::TaskId;
 use crate::names::ShardRef;
 use crate::records::GrantKind;
-use crate::repair::cluster_view::{ClusterView, Copy, Peer};
+use crate::repair::cluster_view::{ClusterView, Peer, Replica};
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{
     blocks, is_permanently_lost, joins, obsolete_drain, shards_on, should_abort,
@@ -28,7 +28,7 @@ pub struct Measure {
     /// Tasks that are surplus or block a deployment, and are not being drained yet.
     to_drain: u64,
     /// Tasks that are waiting for permission to join.
-    pub outside: u64,
+    pub waiting_tasks: u64,
     /// Members that are waiting for permission to become ready.
     pub unready: u64,
     /// Outstanding permissions.
@@ -85,10 +85,16 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
     let mut sum = Measure::default();
     for peer in view.peers.values() {
         sum.dead += u64::from(peer.liveness.is_dead());
-        sum.ending += u64::from(peer.ends());
+        sum.ending += u64::from(peer.is_stopping());
         sum.leaving += u64::from(peer.leaving && peer.liveness == Liveness::Alive);
     }
-    sum.extra = count(view.service.extra.values().map(|extra| extra.copies).sum());
+    sum.extra = count(
+        view.service
+            .extra
+            .values()
+            .map(|extra| extra.replicas)
+            .sum(),
+    );
     admissions(view, &mut sum);
     drains(settings, view, &mut sum);
     let tasks = view.wanted_tasks.unwrap_or(0).max(facts.eligible.len());
@@ -114,20 +120,21 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
             sum.single += u64::from(health.is_single(settings, view, wanted));
             sum.missing += count(wanted.saturating_sub(health.present(settings, view)));
             sum.recovering += count(health.recovering.len());
-            let lacks = |copy: &&Copy| copy.lacks.is_some_and(MissingData::is_proven);
-            sum.incomplete += count(shard.copies.values().filter(lacks).count());
+            let is_incomplete =
+                |replica: &&Replica| replica.missing_data.is_some_and(MissingData::is_proven);
+            sum.incomplete += count(shard.replicas.values().filter(is_incomplete).count());
             sum.crowding += squares(crowd(view, shard, None).values());
-            let dead = || shard.copies.keys().filter(|peer| view.dead(**peer));
+            let dead = || shard.replicas.keys().filter(|peer| view.dead(**peer));
             sum.dead_copies += count(dead().count());
             let unlisted = || {
                 shard
-                    .copies
+                    .replicas
                     .keys()
                     .filter(|peer| view.liveness(**peer).is_none())
             };
             sum.unlisted += count(unlisted().count());
-            let ending = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::ends);
-            sum.ending_copies += count(shard.copies.keys().filter(ending).count());
+            let ending = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::is_stopping);
+            sum.ending_copies += count(shard.replicas.keys().filter(ending).count());
             let name = ShardRef {
                 collection: name.clone(),
                 shard: *id,
@@ -157,7 +164,7 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
             .collect();
         sum.uneven_collections += squares(here.into_values());
     }
-    sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.copies));
+    sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.replicas));
     let bytes = facts
         .eligible
         .values()
@@ -174,13 +181,13 @@ fn admissions(view: &ClusterView, sum: &mut Measure) {
         return;
     }
     let has = |kind, task: &TaskId| out.is_some_and(|out| out.kind == kind && out.task == *task);
-    let outside = service.outside.iter();
+    let outside = service.waiting_tasks.iter();
     let outside = outside.filter(|(task, waiting)| joins(waiting) && !has(GrantKind::Join, task));
-    sum.outside = count(outside.count());
+    sum.waiting_tasks = count(outside.count());
     let unready = view
         .peers
         .values()
-        .filter(|peer| peer.stays() && !peer.details.ready);
+        .filter(|peer| peer.is_eligible() && !peer.details.ready);
     let unready = unready.filter(|peer| {
         let task = peer.task.as_ref();
         !task.is_some_and(|task| has(GrantKind::Serve, task))
@@ -195,7 +202,7 @@ fn drains(settings: &ControllerSettings, view: &ClusterView, sum: &mut Measure) 
         let holds = shards_on(view, leaving.peer).next().is_some();
         sum.exposed = u64::from(leaving.released && holds);
     }
-    let stay = || view.peers.values().filter(|peer| peer.stays());
+    let stay = || view.peers.values().filter(|peer| peer.is_eligible());
     let here = stay().count();
     let surplus = view.limit().map_or(0, |limit| here.saturating_sub(limit));
     let blocking = stay().filter(|peer| blocks(view, peer)).count();

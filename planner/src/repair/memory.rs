@@ -72,8 +72,12 @@ pub struct Failures {
 impl ControllerMemory {
     /// Records one iteration, `step` after the previous one.
     pub fn observe(&mut self, settings: &ControllerSettings, step: Duration, view: &ClusterView) {
-        let alive = view.peers.values().filter(|peer| peer.stays()).count();
-        let mut stay = view.peers.values().filter(|peer| peer.stays());
+        let alive = view
+            .peers
+            .values()
+            .filter(|peer| peer.is_eligible())
+            .count();
+        let mut stay = view.peers.values().filter(|peer| peer.is_eligible());
         let before = std::mem::take(&mut self.transfers);
         let transfers = view.transfers().map(|(name, transfer)| {
             let shard = ShardRef {
@@ -142,8 +146,8 @@ impl ControllerMemory {
         let service = &view.service;
         self.granted = service.orders.grant.as_ref().map(|grant| {
             let before = self.granted.take().filter(|before| before.grant == *grant);
-            let present =
-                service.outside.contains_key(&grant.task) || view.peer_of(&grant.task).is_some();
+            let present = service.waiting_tasks.contains_key(&grant.task)
+                || view.peer_of(&grant.task).is_some();
             let lasted = |count: fn(&Granted) -> Duration| {
                 let count = before.as_ref().map(count);
                 count.map_or(Duration::ZERO, |count| count.saturating_add(step))
@@ -160,7 +164,7 @@ impl ControllerMemory {
         });
         self.leaving = service.orders.leaving.as_ref().map(|leaving| {
             let before = self.leaving.take().filter(|(before, ..)| before == leaving);
-            let present = service.outside.contains_key(&leaving.task)
+            let present = service.waiting_tasks.contains_key(&leaving.task)
                 || view.peers.contains_key(&leaving.peer);
             let (age, unseen) = before.map_or_else(Default::default, |(_, age, unseen)| {
                 (age.saturating_add(step), unseen.saturating_add(step))
@@ -172,7 +176,7 @@ impl ControllerMemory {
             )
         });
         let busy = !self.asked.is_empty() || !self.transfers.is_empty();
-        let waits = |peer: &Peer| peer.stays() && !peer.details.ready;
+        let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
         let asked = service.complete && view.peers.values().any(waits);
         self.repair_stalled = match asked
             && !busy

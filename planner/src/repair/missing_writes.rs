@@ -38,7 +38,7 @@ pub type IncompleteCopies = BTreeMap<PeerId, MissingData>;
 
 /// The result of one comparison of a shard: the data that each replica is missing, or `None` if its content is
 /// verified. Replicas for which the comparison was inconclusive are omitted.
-pub type ComparedCopies = BTreeMap<PeerId, Option<MissingData>>;
+pub type ComparedReplicas = BTreeMap<PeerId, Option<MissingData>>;
 
 impl MissingData {
     /// Whether the evidence is strong enough to rebuild the replica.
@@ -117,7 +117,7 @@ pub fn lacking(
 
 /// The marks after a comparison. Later writes hide missing ones, so only a transfer clears
 /// [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
-pub fn remember(known: &IncompleteCopies, found: &ComparedCopies) -> IncompleteCopies {
+pub fn remember(known: &IncompleteCopies, found: &ComparedReplicas) -> IncompleteCopies {
     let mut all = known.clone();
     all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));
     for (peer, lack) in found {

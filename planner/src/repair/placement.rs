@@ -54,7 +54,7 @@ pub(crate) fn places(
         .eligible
         .values()
         .filter(|candidate| {
-            !shard.copies.contains_key(&candidate.peer) && has_room_for(candidate.disk, shard)
+            !shard.replicas.contains_key(&candidate.peer) && has_room_for(candidate.disk, shard)
         })
         .map(|candidate| {
             let place = ReplicaTarget {
@@ -64,7 +64,7 @@ pub(crate) fn places(
             };
             let load = (
                 place.collection_replicas,
-                candidate.copies,
+                candidate.replicas,
                 candidate.bytes,
                 !candidate.protected,
             );
@@ -86,8 +86,11 @@ pub(crate) fn sources(
     let zone = |peer: PeerId| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
     let mut sources = healthy.to_vec();
     sources.sort_by_key(|peer| {
-        let lacks = shard.copies.get(peer).and_then(|copy| copy.lacks);
-        (lacks, Reverse(zone(*peer) == zone(to)), *peer)
+        let missing_data = shard
+            .replicas
+            .get(peer)
+            .and_then(|replica| replica.missing_data);
+        (missing_data, Reverse(zone(*peer) == zone(to)), *peer)
     });
     sources
 }

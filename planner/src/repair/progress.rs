@@ -3,7 +3,7 @@
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::{ClusterView, Copy, Transfer};
+use crate::repair::cluster_view::{ClusterView, Replica, Transfer};
 use crate::repair::guard::shards_on;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +44,9 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
                 return Progress::Running;
             }
             read(view, shard, || {
-                let arrived = copy(view, shard, *to).is_some_and(Copy::is_active);
-                let stays = matches!(action, RepairAction::Replicate { .. });
-                arrived && (stays || copy(view, shard, *from).is_none())
+                let arrived = copy(view, shard, *to).is_some_and(Replica::is_active);
+                let keeps_source = matches!(action, RepairAction::Replicate { .. });
+                arrived && (keeps_source || copy(view, shard, *from).is_none())
             })
         }
         RepairAction::Grant(grant) => Some(view.service.orders.grant.as_ref() == Some(grant)),
@@ -88,6 +88,6 @@ fn transfer<'a>(
     transfers.find(|t| t.shard == shard.shard && t.from == from && t.to == to)
 }
 
-fn copy<'a>(view: &'a ClusterView, shard: &ShardRef, peer: PeerId) -> Option<&'a Copy> {
-    view.shard(shard)?.copies.get(&peer)
+fn copy<'a>(view: &'a ClusterView, shard: &ShardRef, peer: PeerId) -> Option<&'a Replica> {
+    view.shard(shard)?.replicas.get(&peer)
 }

@@ -37,7 +37,7 @@ pub struct ClusterReport {
     /// Shards that have at least two more replicas in one zone than in another.
     pub crowded: usize,
     /// Shards without a healthy replica.
-    pub dark: Vec<ShardRef>,
+    pub unavailable: Vec<ShardRef>,
     /// The shards in `dark` that are recorded as lost; their collections need a restore.
     pub broken: Vec<ShardRef>,
     /// Collections that could not be read.
@@ -114,7 +114,7 @@ pub(crate) fn report(
                 if view.losses.contains(&name) {
                     report.broken.push(name.clone());
                 }
-                report.dark.push(name);
+                report.unavailable.push(name);
             }
         }
     }

@@ -18,7 +18,7 @@ pub struct ControllerSettings {
     pub replacement_wait: Duration,
     /// The grace period for hung or unreachable peers. After it, their replicas no longer count for a shard that has
     /// only one healthy replica.
-    pub patience: Duration,
+    pub grace_period: Duration,
     /// A transfer without progress for this long is aborted.
     pub stall_timeout: Duration,
     /// A replica on a live peer that has not become Active in this long is resynchronised. Qdrant normally does that
@@ -55,7 +55,7 @@ impl Default for ControllerSettings {
             lost_copy_timeout: Duration::from_secs(15 * 60),
             unlisted_timeout: Duration::from_secs(2),
             replacement_wait: Duration::from_secs(3 * 60),
-            patience: Duration::from_secs(2 * 60),
+            grace_period: Duration::from_secs(2 * 60),
             stall_timeout: Duration::from_secs(10 * 60),
             resync_timeout: Duration::from_secs(5 * 60),
             appear_timeout: Duration::from_secs(60),

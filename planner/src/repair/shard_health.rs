@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
 use crate::names::{ShardRef, Zone};
-use crate::repair::cluster_view::{ClusterView, Copy, Peer, Shard};
+use crate::repair::cluster_view::{ClusterView, Peer, Replica, Shard};
 use crate::repair::facts::ClusterCounts;
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
@@ -28,11 +28,11 @@ pub(crate) struct ShardHealth {
 impl ShardHealth {
     pub(crate) fn of(view: &ClusterView, shard: &Shard) -> Self {
         let mut health = Self::default();
-        for (peer, copy) in &shard.copies {
+        for (peer, replica) in &shard.replicas {
             let member = view.peers.get(peer);
             let spared = |leaving: bool| !leaving || !shard.has_better_replica(view, *peer);
             let kind = match member.map(|member| (&member.liveness, member.leaving)) {
-                Some((Liveness::Alive, leaving)) if copy.is_active() && spared(leaving) => {
+                Some((Liveness::Alive, leaving)) if replica.is_active() && spared(leaving) => {
                     &mut health.healthy
                 }
                 Some((Liveness::Alive, false)) => &mut health.recovering,
@@ -73,7 +73,7 @@ impl ShardHealth {
         view: &ClusterView,
         wanted: usize,
     ) -> bool {
-        let soon = |peer: &&PeerId| unresponsive_for(view, **peer) < settings.patience;
+        let soon = |peer: &&PeerId| unresponsive_for(view, **peer) < settings.grace_period;
         self.healthy.len() == 1
             && self.recovering.is_empty()
             && 1 + self.absent.iter().filter(soon).count() < wanted
@@ -100,10 +100,10 @@ pub(crate) fn first_under_replicated(
     for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
         let wanted = desired_replicas(collection.factor, facts.eligible.len());
         for (id, shard) in &collection.shards {
-            let stays = |(peer, copy): &(&PeerId, &Copy)| {
-                copy.is_active() && facts.eligible.contains_key(*peer)
+            let is_eligible = |(peer, replica): &(&PeerId, &Replica)| {
+                replica.is_active() && facts.eligible.contains_key(*peer)
             };
-            if shard.copies.iter().filter(stays).count() >= wanted {
+            if shard.replicas.iter().filter(is_eligible).count() >= wanted {
                 continue;
             }
             let short = ShardRef {
@@ -140,7 +140,7 @@ pub(crate) fn crowd<'a>(
     without: Option<PeerId>,
 ) -> BTreeMap<Option<&'a Zone>, u32> {
     let mut crowd = BTreeMap::new();
-    for peer in shard.copies.keys().filter(|peer| Some(**peer) != without) {
+    for peer in shard.replicas.keys().filter(|peer| Some(**peer) != without) {
         if let Some(member) = view.peers.get(peer)
             && !member.liveness.is_dead()
         {

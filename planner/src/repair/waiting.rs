@@ -67,7 +67,7 @@ pub enum Waiting {
         /// The failure detector's assessment.
         liveness: Liveness,
         /// The number of replicas that it holds.
-        copies: usize,
+        replicas: usize,
     },
     /// A peer's zone is unknown, so zone balancing skips it.
     ZoneUnknown(PeerId),
@@ -76,7 +76,7 @@ pub enum Waiting {
         /// The former member.
         peer: PeerId,
         /// The number of replicas listed on it.
-        copies: usize,
+        replicas: usize,
     },
     /// A dead peer stays in Raft because it holds the last replica of some shards.
     LastCopies {
@@ -117,7 +117,7 @@ pub enum Waiting {
     /// Rebalancing waits until this draining task has stopped or, with `None`, until there are no surplus tasks.
     Goes(Option<TaskId>),
     /// Extra replicas are dropped only after the cluster has been stable and the replicas have been compared.
-    ExtraCopies {
+    ExtraReplicas {
         /// The minimum remaining wait.
         left: Duration,
     },
@@ -140,7 +140,7 @@ pub enum Waiting {
         /// The peer that holds the replica.
         peer: PeerId,
         /// How long the replica has not been Active.
-        unwell: Duration,
+        inactive_for: Duration,
     },
 }
 
@@ -178,13 +178,13 @@ impl fmt::Display for Waiting {
             Self::Peer {
                 peer,
                 liveness,
-                copies,
+                replicas,
             } => {
                 write!(f, "peer {peer} has been {liveness}")?;
-                match copies {
+                match replicas {
                     0 => Ok(()),
                     1 => f.write_str("; it holds 1 replica"),
-                    copies => write!(f, "; it holds {copies} replicas"),
+                    replicas => write!(f, "; it holds {replicas} replicas"),
                 }
             }
             Self::ZoneUnknown(peer) => {
@@ -193,9 +193,9 @@ impl fmt::Display for Waiting {
                     "the zone of peer {peer} is unknown, so zone balancing skips it"
                 )
             }
-            Self::Unlisted { peer, copies } => write!(
+            Self::Unlisted { peer, replicas } => write!(
                 f,
-                "{copies} replicas are still listed on peer {peer}, which is no longer a Raft member"
+                "{replicas} replicas are still listed on peer {peer}, which is no longer a Raft member"
             ),
             Self::LastCopies { peer, shards, left } => {
                 write!(f, "peer {peer} is dead and held the last replica of")?;
@@ -241,7 +241,7 @@ impl fmt::Display for Waiting {
             Self::Goes(None) => {
                 f.write_str("rebalancing waits until the service has scaled in to its desired count")
             }
-            Self::ExtraCopies { left } => write!(
+            Self::ExtraReplicas { left } => write!(
                 f,
                 "extra replicas will be dropped once the cluster has been stable for another {} s and two comparisons in a row find the replicas identical",
                 left.as_secs()
@@ -262,11 +262,11 @@ impl fmt::Display for Waiting {
             Self::Recovering {
                 shard,
                 peer,
-                unwell,
+                inactive_for,
             } => write!(
                 f,
                 "the replica of {shard} on peer {peer} has been recovering for {} s",
-                unwell.as_secs()
+                inactive_for.as_secs()
             ),
         }
     }

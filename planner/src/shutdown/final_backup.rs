@@ -100,7 +100,7 @@ pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) 
     let shard = missing
         .shard
         .and_then(|id| view.collection(name)?.shards.get(&id));
-    shard.is_none_or(|shard| shard.copies.values().any(|copy| copy.is_active()))
+    shard.is_none_or(|shard| shard.replicas.values().any(|replica| replica.is_active()))
 }
 
 /// Decides whether and how to make a final backup.
@@ -200,12 +200,12 @@ pub fn all_here(collections: &Collections, us: PeerId) -> Result<(), NoFinalBack
 
 fn other(there: &Collection, us: PeerId) -> Option<(crate::names::ShardId, PeerId)> {
     let mut shards = there.shards.iter();
-    let copy = shards.find_map(|(shard, copies)| {
-        let peer = copies.copies.keys().find(|peer| **peer != us)?;
+    let replica = shards.find_map(|(shard, replica_set)| {
+        let peer = replica_set.replicas.keys().find(|peer| **peer != us)?;
         Some((*shard, *peer))
     });
     let mut transfers = there.transfers.iter();
-    copy.or_else(|| {
+    replica.or_else(|| {
         let out = transfers.find(|transfer| transfer.to != us)?;
         Some((out.shard, out.to))
     })

@@ -213,7 +213,10 @@ pub fn is_only_on(collection: &Collection, peer: PeerId) -> bool {
 }
 
 fn is_only_holder(shard: &Shard, peer: PeerId) -> bool {
-    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
+    let active = shard
+        .replicas
+        .iter()
+        .filter(|(_, replica)| replica.is_active());
     active.map(|(holder, _)| *holder).eq([peer])
 }
 
@@ -361,9 +364,12 @@ pub fn short_shards(
     let known = known.filter_map(|(name, collection)| Some((name, collection.known()?)));
     let mut all = Vec::new();
     for (name, collection) in known {
-        let here = |copies: &BTreeMap<PeerId, _>| us.is_some_and(|us| copies.contains_key(&us));
-        for (id, shard) in collection.shards.iter().filter(|(_, s)| here(&s.copies)) {
-            let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
+        let here = |replicas: &BTreeMap<PeerId, _>| us.is_some_and(|us| replicas.contains_key(&us));
+        for (id, shard) in collection.shards.iter().filter(|(_, s)| here(&s.replicas)) {
+            let active = shard
+                .replicas
+                .iter()
+                .filter(|(_, replica)| replica.is_active());
             let elsewhere = active.filter(|(peer, _)| stay.contains(peer)).count();
             if elsewhere < usize::try_from(collection.factor).unwrap_or(usize::MAX) {
                 let shard = ShardRef {

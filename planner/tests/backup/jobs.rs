@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use planner::backup::restore::job::{
-    JobMustKeep, JobStep, called_off, failed, in_state, lost, may_delete, may_replace, moved,
+    JobMustKeep, JobStep, cancelled, failed, in_state, lost, may_delete, may_replace, moved,
     next_job_step,
 };
 use planner::ids::Token;
@@ -226,17 +226,17 @@ fn the_second_corruption_rolls_the_job_back() {
 #[test]
 fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
     let begun = moved(&job(), &name("articles-2"), JobCollectionState::Making);
-    let off = called_off(&begun, "ops").unwrap();
+    let off = cancelled(&begun, "ops").unwrap();
     assert!(matches!(next_job_step(&off), JobStep::Undo(names, why)
         if names == [name("articles-2")] && why.contains("ops")));
-    let naming = called_off(&in_state(&all_made(), RestoreJobState::Naming), "ops").unwrap();
+    let naming = cancelled(&in_state(&all_made(), RestoreJobState::Naming), "ops").unwrap();
     assert_eq!(next_job_step(&naming), JobStep::Over);
     assert!(may_delete(&naming, &name("notes-2"), ours().as_ref()).is_err());
     for over in [
         RestoreJobState::Finished,
         RestoreJobState::Failed("why".to_owned()),
     ] {
-        assert!(called_off(&in_state(&job(), over), "ops").is_err());
+        assert!(cancelled(&in_state(&job(), over), "ops").is_err());
     }
 }
 
@@ -257,7 +257,7 @@ fn collections_lost_before_aliases_are_assigned_are_detected() {
     there.insert(name("notes"), "new".to_owned());
     let mut view = cluster();
     let shard = collection(&mut view, "notes").shards.get_mut(&ShardId(0));
-    shard.unwrap().copies.clear();
+    shard.unwrap().replicas.clear();
     assert_eq!(
         lost(&view, &there, &job),
         Ok(vec![name("gone"), name("notes")])

@@ -8,7 +8,7 @@ use planner::observed::Observed;
 use planner::records::backup::missing::{CheckedWhen, Missing, MissingReason};
 use planner::records::backup::read::{Record, read};
 use planner::records::backup::{BackupManifest, BackupPlan, PartOutcome, PartRecord, StoredFile};
-use planner::repair::cluster_view::{ClusterView, CopyState};
+use planner::repair::cluster_view::{ClusterView, ReplicaState};
 use serde_json::json;
 
 use crate::sample::{
@@ -149,8 +149,8 @@ fn replica_must_be_active_throughout() {
 
     let mut scene = Scene::new();
     let shards = &mut collection(&mut scene.view, "articles").shards;
-    let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
-    copies.get_mut(&PEER).unwrap().state = CopyState::Other("Dead".to_owned());
+    let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
+    copies.get_mut(&PEER).unwrap().state = ReplicaState::Other("Dead".to_owned());
     assert_eq!(
         scene.lack(),
         not_active(CheckedWhen::AtTheEnd, Some("Dead"))
@@ -158,7 +158,7 @@ fn replica_must_be_active_throughout() {
 
     let mut scene = Scene::new();
     let shards = &mut collection(&mut scene.view, "articles").shards;
-    shards.get_mut(&ShardId(0)).unwrap().copies.remove(&PEER);
+    shards.get_mut(&ShardId(0)).unwrap().replicas.remove(&PEER);
     assert_eq!(scene.lack(), not_active(CheckedWhen::AtTheEnd, None));
 
     // After the upload, the source task may stop.

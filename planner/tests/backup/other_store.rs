@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::job::{called_off, in_state};
+use planner::backup::restore::job::{cancelled, in_state};
 use planner::backup::restore::other_store::{
     ensure_supported, own_backup_in_use, restorable_manifest, source_store, store_to_read,
     store_to_serve,
@@ -62,7 +62,7 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
     let named = Some(json!({"url": URL, "cluster": source().cluster}));
     let naming = in_state(&job(), RestoreJobState::Naming);
-    let undoing = called_off(&job(), "operator").unwrap();
+    let undoing = cancelled(&job(), "operator").unwrap();
     for unfinished in [&job(), &naming, &undoing] {
         assert_eq!(from(unfinished), named);
     }
@@ -70,7 +70,7 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
         own_job(),
         in_state(&naming, RestoreJobState::Finished),
         in_state(&undoing, RestoreJobState::Failed("why".to_owned())),
-        called_off(&naming, "operator").unwrap(),
+        cancelled(&naming, "operator").unwrap(),
     ] {
         assert_eq!(from(&readable), None);
     }
@@ -81,14 +81,17 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
 #[test]
 fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
     assert_eq!(request(Some("books")).makes_sense(), Ok(()));
-    assert!(matches!(request(None).makes_sense(), Err(Refusal::Bad(_))));
+    assert!(matches!(
+        request(None).makes_sense(),
+        Err(Refusal::Invalid(_))
+    ));
     assert_eq!(ensure_supported(None), Ok(()));
     let outdated = ensure_supported(Some(&"7977f9".into())).unwrap_err();
     assert!(outdated.why().contains("task 7977f9"), "{outdated:?}");
     let cluster = || Some(source().cluster);
     assert_eq!(source_store(URL, cluster(), "file:///efs"), Ok(source()));
     let own = source_store(URL, cluster(), URL);
-    assert!(matches!(own, Err(Refusal::Bad(_))));
+    assert!(matches!(own, Err(Refusal::Invalid(_))));
     let none = source_store(URL, None, "file:///efs");
     assert!(matches!(none, Err(Refusal::NotFound(_))));
 }
@@ -121,7 +124,7 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
     let mut foreign = manifest.clone();
     foreign.source.cluster = "a third cluster".into();
     let foreign = decide(Good(foreign), Absent);
-    assert!(matches!(foreign, Err(Refusal::InTheWay(_))), "{foreign:?}");
+    assert!(matches!(foreign, Err(Refusal::Conflict(_))), "{foreign:?}");
 }
 
 #[test]
@@ -135,7 +138,7 @@ fn files_are_served_only_for_the_running_job_and_its_backup() {
     for not_reading in [
         own_job(),
         in_state(&job, RestoreJobState::Naming),
-        called_off(&job, "operator").unwrap(),
+        cancelled(&job, "operator").unwrap(),
         in_state(&job, RestoreJobState::Finished),
     ] {
         assert_eq!(store_to_read(&not_reading), None);

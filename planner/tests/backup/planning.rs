@@ -8,7 +8,7 @@ use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, ShardKey, Sharding};
-use planner::repair::cluster_view::{CopyState, Shard, Transfer};
+use planner::repair::cluster_view::{ReplicaState, Shard, Transfer};
 use planner::repair::liveness::{DeathWitness, Liveness};
 use planner::repair::missing_writes::MissingData;
 use planner::shutdown::final_backup::may_be_had;
@@ -52,8 +52,8 @@ fn replica_that_missed_writes_is_avoided() {
     for lack in [MissingData::Writes, MissingData::Unclear] {
         let mut view = cluster();
         let shards = &mut collection(&mut view, "articles").shards;
-        let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
-        copies.get_mut(&PeerId(2)).unwrap().lacks = Some(lack);
+        let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
+        copies.get_mut(&PeerId(2)).unwrap().missing_data = Some(lack);
         let plan = plan_backup(&order(), &view, &described()).unwrap();
         assert_ne!(sources(&plan)["articles/0"], 2, "{lack:?}");
     }
@@ -68,8 +68,8 @@ fn final_backup_does_not_wait_for_a_shard_without_an_active_replica() {
     };
     assert!(may_be_had(&view, &name("articles"), &missing));
     let shards = &mut collection(&mut view, "articles").shards;
-    for copy in shards.get_mut(&ShardId(0)).unwrap().copies.values_mut() {
-        copy.state = CopyState::parse("Dead");
+    for copy in shards.get_mut(&ShardId(0)).unwrap().replicas.values_mut() {
+        copy.state = ReplicaState::parse("Dead");
     }
     assert!(!may_be_had(&view, &name("articles"), &missing));
     assert!(may_be_had(&view, &name("unread"), &missing));
@@ -84,7 +84,13 @@ fn many_shards_are_spread_evenly() {
             let copies = (1..=3)
                 .map(|peer| (PeerId(peer), copy(100 + u64::from(id % 3))))
                 .collect();
-            (ShardId(id), Shard { key: None, copies })
+            (
+                ShardId(id),
+                Shard {
+                    key: None,
+                    replicas: copies,
+                },
+            )
         })
         .collect();
     let mut described = described();
@@ -105,8 +111,8 @@ fn only_active_replicas_on_reachable_running_tasks_are_sources() {
     let all: [&dyn Fn(&mut planner::repair::cluster_view::ClusterView); 5] = [
         &|view| {
             let shards = &mut collection(view, "articles").shards;
-            let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
-            copies.get_mut(&PeerId(2)).unwrap().state = CopyState::Other("Partial".to_owned());
+            let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
+            copies.get_mut(&PeerId(2)).unwrap().state = ReplicaState::Other("Partial".to_owned());
         },
         &|view| {
             view.peers.get_mut(&PeerId(2)).unwrap().liveness = Liveness::Dead {
@@ -170,7 +176,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     shards
         .get_mut(&ShardId(0))
         .unwrap()
-        .copies
+        .replicas
         .retain(|peer, _| *peer == PeerId(2));
     view.peers.get_mut(&PeerId(2)).unwrap().leaving = true;
     let plan_ = plan_backup(&failed, &view, &described()).unwrap();
@@ -181,7 +187,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
 fn one_shard_without_a_source_does_not_stop_the_others() {
     let mut view = cluster();
     let shards = &mut collection(&mut view, "articles").shards;
-    shards.get_mut(&ShardId(1)).unwrap().copies.clear();
+    shards.get_mut(&ShardId(1)).unwrap().replicas.clear();
     let plan = plan_backup(&order(), &view, &described()).unwrap();
     let lack = Missing {
         shard: Some(ShardId(1)),
@@ -311,12 +317,12 @@ fn as_last_time() -> BackupOrder {
 #[test]
 fn a_shard_keeps_its_source_when_a_collection_is_added_or_another_node_leads() {
     let (mut view, mut described) = (cluster(), described());
-    view.us = PeerId(2);
+    view.local_peer = PeerId(2);
     let mut large = collection(&mut view, "notes").clone();
     large
         .shards
         .values_mut()
-        .flat_map(|shard| shard.copies.values_mut())
+        .flat_map(|shard| shard.replicas.values_mut())
         .for_each(|it| *it = copy(9_000));
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");

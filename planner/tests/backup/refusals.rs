@@ -166,7 +166,7 @@ fn record_must_be_stored_at_its_own_path() {
     let other = read::<BackupManifest>("20260228T093000Z", "manifest.json", &bytes);
     assert_eq!(
         other.expect_err("other backup").fault,
-        RecordFault::OtherSet(backup_id(SLOT))
+        RecordFault::OtherBackup(backup_id(SLOT))
     );
     for folder in ["", "..", "20260228T091500", "20260228T091500Z.partial"] {
         let refused = read::<BackupManifest>(folder, "manifest.json", &bytes).expect_err("folder");
@@ -244,20 +244,23 @@ fn every_shard_is_accounted_for() {
     let short = changed(|all| drop(all.collections[0].files.remove(1)));
     assert!(matches!(
         short,
-        RecordFault::Collection(_, CollectionFault::WholeWithout(_))
+        RecordFault::Collection(_, CollectionFault::CompleteWithout(_))
     ));
     let more = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
         description.shards = 3;
     });
-    assert_eq!(more, of_articles(CollectionFault::WholeWithout(ShardId(2))));
+    assert_eq!(
+        more,
+        of_articles(CollectionFault::CompleteWithout(ShardId(2)))
+    );
     let fewer = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
         description.shards = 1;
     });
     assert_eq!(
         fewer,
-        of_articles(CollectionFault::StrangeShard(ShardId(1)))
+        of_articles(CollectionFault::UnknownShard(ShardId(1)))
     );
     let untrue = changed(|all| all.collections[0].complete = false);
     assert_eq!(untrue, of_articles(CollectionFault::Contradiction));
@@ -346,7 +349,7 @@ fn plans_and_parts_are_checked_as_well() {
     });
     assert_eq!(
         strange,
-        of_articles(CollectionFault::StrangeShard(ShardId(7)))
+        of_articles(CollectionFault::UnknownShard(ShardId(7)))
     );
     let undescribed = fault(&|plan| plan.collections[0].description = None);
     assert_eq!(undescribed, of_articles(CollectionFault::Undescribed));

@@ -69,7 +69,10 @@ fn repository_manifest_round_trips() {
     odd.collections[0].files[0].tree = None;
     let bytes = serde_json::to_vec(&odd).unwrap();
     let refused = read::<BackupManifest>(SLOT, "manifest.json", &bytes).unwrap_err();
-    assert!(matches!(refused.fault, RecordFault::Lies(_)), "{refused}");
+    assert!(
+        matches!(refused.fault, RecordFault::WrongStorage(_)),
+        "{refused}"
+    );
     let mut old = manifest;
     old.format = 1;
     let bytes = serde_json::to_vec(&old).unwrap();

@@ -59,7 +59,7 @@ fn made(ask: &RestoreRequest, there: &ExistingCollections) -> Vec<(String, Strin
 
 fn in_the_way(ask: &RestoreRequest, there: &ExistingCollections) -> String {
     match job_collections(ask, &manifest(), there) {
-        Err(Refusal::InTheWay(why)) => why,
+        Err(Refusal::Conflict(why)) => why,
         other => panic!("{ask:?}: {other:?}"),
     }
 }
@@ -170,7 +170,7 @@ fn an_incomplete_collection_is_not_restored() {
     half.collections[1].complete = false;
     let empty = there(&[]);
     let why = job_collections(&of(None, None), &half, &empty).unwrap_err();
-    assert!(matches!(why, Refusal::InTheWay(why) if why.contains("films is incomplete")));
+    assert!(matches!(why, Refusal::Conflict(why) if why.contains("films is incomplete")));
     assert!(job_collections(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
@@ -205,7 +205,7 @@ fn contradictory_options_are_rejected() {
     ] {
         let why = ask.makes_sense().unwrap_err();
         assert!(
-            matches!(&why, Refusal::Bad(why) if why.contains(says)),
+            matches!(&why, Refusal::Invalid(why) if why.contains(says)),
             "{why:?}"
         );
     }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::restore::everything::{
-    self, Agreement, MustKeep, RestoreStep, TRIES, agree, begun, cleared, copies_are_placed, done,
-    empty, enough_peers_are_here, failed, finished, is_all_there_will_be, lost, may_delete,
-    next_restore_step, undone, without_refused,
+    self, Agreement, MustKeep, RestoreStep, TRIES, agree, begun, cleared, done, empty,
+    enough_peers_are_here, failed, finished, has_all_desired_tasks, lost, may_delete,
+    next_restore_step, replicas_are_placed, undone, without_refused,
 };
 use planner::backup::restore::shard_keys::{FILLER_SHARDS, KeyStep, keys_in_order};
 use planner::ids::PeerId;
@@ -13,7 +13,7 @@ use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::ShardKey;
 use planner::records::{CollectionProgress, RestoreProgress};
-use planner::repair::cluster_view::{ClusterView, CopyState, Transfer};
+use planner::repair::cluster_view::{ClusterView, ReplicaState, Transfer};
 use planner::repair::liveness::Liveness;
 
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, manifest, name};
@@ -148,10 +148,10 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
         .shards
         .get_mut(&ShardId(0))
         .unwrap()
-        .copies
+        .replicas
         .values_mut()
     {
-        copy.state = CopyState::Other("Dead".to_owned());
+        copy.state = ReplicaState::Other("Dead".to_owned());
     }
     assert_eq!(lost(&view, &all_there, &all), Ok(vec![name("notes")]));
     let again = undone(&all, &[name("notes")]);
@@ -208,10 +208,10 @@ fn formation_of_a_scaled_in_service_completes_with_the_desired_tasks() {
     let mut view = cluster();
     let with = |view: &mut ClusterView, wanted| {
         view.wanted_tasks = wanted;
-        is_all_there_will_be(view)
+        has_all_desired_tasks(view)
     };
     assert!(!with(&mut view, Some(3)), "the count is not from ECS");
-    view.service.told = true;
+    view.service.from_ecs = true;
     assert!(with(&mut view, Some(3)));
     assert!(!with(&mut view, Some(4)), "a task is starting");
     assert!(!with(&mut view, None), "the desired count is unknown");
@@ -246,7 +246,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let there = manifest();
     let entry = &there.collections[0];
     let articles: CollectionName = name("articles");
-    let holders = copies_are_placed(&cluster(), &articles, entry).unwrap();
+    let holders = replicas_are_placed(&cluster(), &articles, entry).unwrap();
     let all: BTreeSet<PeerId> = (1..=3).map(PeerId).collect();
     assert_eq!(
         holders,
@@ -256,7 +256,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let refused = |change: &dyn Fn(&mut planner::repair::cluster_view::ClusterView), why: &str| {
         let mut view = cluster();
         change(&mut view);
-        let refused = copies_are_placed(&view, &articles, entry).unwrap_err();
+        let refused = replicas_are_placed(&view, &articles, entry).unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     };
     refused(
@@ -276,7 +276,8 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
         &|view| {
             let there = collection(view, "articles");
             let shard = there.shards.get_mut(&ShardId(1)).unwrap();
-            shard.copies.get_mut(&PeerId(2)).unwrap().state = CopyState::Other("Partial".into());
+            shard.replicas.get_mut(&PeerId(2)).unwrap().state =
+                ReplicaState::Other("Partial".into());
         },
         "shard 1 on peer 2",
     );
@@ -287,7 +288,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
                 .shards
                 .get_mut(&ShardId(0))
                 .unwrap()
-                .copies
+                .replicas
                 .remove(&PeerId(3));
         },
         "shard 0 has 2 of 3 replicas",

@@ -16,7 +16,7 @@ use planner::records::backup::{
     PartOutcome, PartRecord, PointCount, Sharding, StoredFile,
 };
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Peer, ServiceView, Shard,
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard,
 };
 use planner::repair::liveness::Liveness;
 use planner::time::Utc;
@@ -61,12 +61,12 @@ pub fn task(peer: u64) -> TaskId {
     TaskId(format!("task-{peer}"))
 }
 
-pub fn copy(bytes: u64) -> Copy {
-    Copy {
-        state: CopyState::Active,
+pub fn copy(bytes: u64) -> Replica {
+    Replica {
+        state: ReplicaState::Active,
         bytes: Some(bytes),
-        unwell: Duration::ZERO,
-        lacks: None,
+        inactive_for: Duration::ZERO,
+        missing_data: None,
     }
 }
 
@@ -84,7 +84,7 @@ pub fn cluster() -> ClusterView {
     };
     let shard = |bytes| Shard {
         key: None,
-        copies: (1..=3).map(|id| (PeerId(id), copy(bytes))).collect(),
+        replicas: (1..=3).map(|id| (PeerId(id), copy(bytes))).collect(),
     };
     let collection = |shards: &[u64]| {
         let shards = (0..).map(ShardId).zip(shards.iter().map(|b| shard(*b)));
@@ -96,7 +96,7 @@ pub fn cluster() -> ClusterView {
         })
     };
     ClusterView {
-        us: PeerId(1),
+        local_peer: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
         wanted_tasks: None,

@@ -17,7 +17,7 @@ use planner::observed::Observed;
 use planner::records::backup::ids::{BackupId, CollectionIndex};
 use planner::records::backup::{CheckedFile, VerificationLevel, VerificationRecord};
 use planner::records::{DrainOrder, DrainReason};
-use planner::repair::cluster_view::{ClusterView, CopyState, Transfer};
+use planner::repair::cluster_view::{ClusterView, ReplicaState, Transfer};
 use planner::repair::liveness::Liveness;
 use planner::time::Utc;
 use proptest::prelude::*;
@@ -357,7 +357,8 @@ fn busy_task_is_not_chosen() {
                 .shards
                 .get_mut(&ShardId(0))
                 .unwrap();
-            shard.copies.get_mut(&PeerId(2)).unwrap().state = CopyState::Other("Dead".to_owned());
+            shard.replicas.get_mut(&PeerId(2)).unwrap().state =
+                ReplicaState::Other("Dead".to_owned());
         },
         |view| {
             collection(view, "articles").transfers.push(Transfer {
@@ -417,10 +418,10 @@ fn only_one_verification_runs_at_a_time() {
 #[test]
 fn leader_verifies_in_a_single_node_cluster() {
     let mut view = view();
-    view.peers.retain(|peer, _| *peer == view.us);
+    view.peers.retain(|peer, _| *peer == view.local_peer);
     for of in ["articles", "notes"] {
         for shard in collection(&mut view, of).shards.values_mut() {
-            shard.copies.retain(|peer, _| *peer == PeerId(1));
+            shard.replicas.retain(|peer, _| *peer == PeerId(1));
         }
     }
     assert_eq!(chosen(&view), Some(1));

@@ -17,7 +17,7 @@ use planner::records::backup::{
 use planner::records::{
     ClaimMark, ClaimMode, CleanShutdown, ClusterIdentity, DataLabel, FORMAT, NodeState, Stage,
 };
-use planner::repair::cluster_view::{Collection, Copy, CopyState, Shard, Transfer};
+use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard, Transfer};
 use planner::shutdown::final_backup::{
     FinalBackupInput, FinalBackupWay, NoFinalBackup, all_here, decide_final_backup, is_tight,
 };
@@ -114,7 +114,7 @@ fn without_a_valid_clean_shutdown_the_loss_timeout_applies() {
             s.at(9, probe(ending, None));
         }),
         ("a probe is inconclusive", |s| {
-            s.at(9, Probe::Opaque("401".to_owned()));
+            s.at(9, Probe::Inconclusive("401".to_owned()));
         }),
         ("our own heartbeat is not seen", |s| {
             s.store().own_heartbeat_seen = false
@@ -447,17 +447,17 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
 
 fn copies(at: &[u64]) -> Collections {
     let copy = |peer: &u64| {
-        let copy = Copy {
-            state: CopyState::Active,
+        let copy = Replica {
+            state: ReplicaState::Active,
             bytes: None,
-            unwell: Duration::ZERO,
-            lacks: None,
+            inactive_for: Duration::ZERO,
+            missing_data: None,
         };
         (PeerId(*peer), copy)
     };
     let shard = Shard {
         key: None,
-        copies: at.iter().map(copy).collect(),
+        replicas: at.iter().map(copy).collect(),
     };
     let collection = Collection {
         factor: 1,

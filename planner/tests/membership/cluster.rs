@@ -249,7 +249,7 @@ fn fenced_and_freed(mut scene: Scene) {
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Running(unknown());
     acts(&scene.round(), &Action::Kill);
-    for rest in [Child::Stopped, Child::Resting("back-off".to_owned())] {
+    for rest in [Child::Stopped, Child::Backoff("back-off".to_owned())] {
         scene.seen.child = rest;
         let newer = id(2, "two");
         acts(
@@ -476,7 +476,7 @@ fn data_starts_with_one_witness_and_waits_without_any() {
         let mut listed = no_store.clone();
         listed.listed([2]);
         waits(&listed.rounds(5), "10.0.0.2, which is unreachable");
-        listed.at(2, Probe::Opaque("a stranger".to_owned()));
+        listed.at(2, Probe::Inconclusive("a stranger".to_owned()));
         waits(&listed.round(), "10.0.0.2, which is unreachable");
         listed.at(2, probe(report(2, NodeState::Empty, None), None));
         acts(&listed.round(), &Action::StartMember);

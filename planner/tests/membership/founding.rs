@@ -121,7 +121,7 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
         probe(report, None)
     };
     for (what, there) in [
-        ("listed in DNS but unreachable", Probe::Silent),
+        ("listed in DNS but unreachable", Probe::Unreachable),
         (
             "Joining",
             probe(report(2, NodeState::Joining, Some(id(1, "x"))), None),
@@ -187,7 +187,7 @@ fn members_of_a_cluster_in_a_store_that_lost_its_records_are_waited_for() {
 fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
     let mut scene = Scene::claimant();
     scene.dns_fails();
-    scene.seen.child = Child::Resting("it ended".to_owned());
+    scene.seen.child = Child::Backoff("it ended".to_owned());
     let decision = scene.wait(LOSS_TIMEOUT);
     waits(&decision, "waiting for DNS to settle");
     assert!(decision.renew_lease);
@@ -212,7 +212,7 @@ fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
 
 #[test]
 fn an_inconclusive_probe_during_a_claim_raises_an_alarm_on_all_tasks() {
-    let stranger = || Probe::Opaque("it refuses our API key".to_owned());
+    let stranger = || Probe::Inconclusive("it refuses our API key".to_owned());
     let is = |a: &Alarm| matches!(a, Alarm::Unreadable(_));
     let mut other = Scene::empty();
     other.store().generations.insert(1, entry("one", None));
@@ -304,9 +304,9 @@ fn about_to_form() -> Scene {
 fn the_bootstrap_preconditions_are_rechecked_before_forming() {
     let silent = |s: &mut Scene| {
         s.listed([2]);
-        s.at(2, Probe::Silent);
+        s.at(2, Probe::Unreachable);
     };
-    let unreadable = |s: &mut Scene| s.at(2, Probe::Opaque("401".to_owned()));
+    let unreadable = |s: &mut Scene| s.at(2, Probe::Inconclusive("401".to_owned()));
     let heartbeat = |s: &mut Scene| s.store().own_heartbeat_seen = false;
     let foreign = |s: &mut Scene| s.identity("x", "other", None);
     let changes: [(&str, &dyn Fn(&mut Scene)); 6] = [
@@ -373,7 +373,7 @@ fn an_abandoned_claim_kills_qdrant_before_wiping_the_disk() {
         hidden.seen.child = Child::Stopped;
         hidden.forget_store();
         waits(&hidden.round(), "store cannot be read");
-        for rest in [Child::Stopped, Child::Resting("back-off".to_owned())] {
+        for rest in [Child::Stopped, Child::Backoff("back-off".to_owned())] {
             scene.seen.child = rest;
             acts(&scene.round(), &Action::Discard(ground.clone()));
         }
@@ -394,7 +394,7 @@ fn without_the_store_a_claimant_neither_starts_nor_forms() {
 
 #[test]
 fn qdrant_is_not_restarted_during_its_backoff() {
-    let resting = Child::Resting("back-off".to_owned());
+    let resting = Child::Backoff("back-off".to_owned());
     let mut joiner = Scene::member().disk(Stage::Joining, &formed(1, "one"));
     joiner.seen.child = resting.clone();
     let mut fresh = joiner.clone();

@@ -315,7 +315,7 @@ fn a_member_with_a_damaged_raft_state_does_not_count_as_a_voter() {
     let mut node = Node::new();
     node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
     node.scene.seen.child = Child::Stopped;
-    node.scene.at(3, planner::observation::Probe::Silent);
+    node.scene.at(3, planner::observation::Probe::Unreachable);
     let last = (0..COMPLETE).map(|_| node.round()).last().unwrap();
     assert!(last.recovery.cannot_vote && last.quorum_lost);
 }

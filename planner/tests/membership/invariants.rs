@@ -72,8 +72,8 @@ fn a_probe(n: u8) -> impl Strategy<Value = Probe> {
         );
     prop_oneof![
         4 => spoken,
-        1 => Just(Probe::Silent),
-        1 => Just(Probe::Opaque("401".to_owned())),
+        1 => Just(Probe::Unreachable),
+        1 => Just(Probe::Inconclusive("401".to_owned())),
     ]
 }
 
@@ -162,7 +162,7 @@ fn a_child() -> impl Strategy<Value = Child> {
     prop_oneof![
         3 => answering,
         2 => Just(Child::Stopped),
-        1 => Just(Child::Resting("back-off".to_owned())),
+        1 => Just(Child::Backoff("back-off".to_owned())),
         1 => Just(Child::Running(unknown())),
     ]
 }
@@ -261,7 +261,9 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             );
             for probe in seen.peers.values() {
                 match probe {
-                    Probe::Opaque(_) => prop_assert!(false, "something is alive at an address"),
+                    Probe::Inconclusive(_) => {
+                        prop_assert!(false, "something is alive at an address")
+                    }
                     Probe::Task { report, .. } if report.service == "vectors" => prop_assert!(
                         !report.quarantined
                             && !matches!(report.state, NodeState::Member | NodeState::HoldsData)
@@ -271,7 +273,7 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             }
         }
         Action::StartFounder | Action::StartMember | Action::StartJoiner { .. } => {
-            prop_assert!(!matches!(seen.child, Child::Resting(_)));
+            prop_assert!(!matches!(seen.child, Child::Backoff(_)));
         }
         Action::Kill => prop_assert!(runs),
         _ => {}

@@ -26,7 +26,7 @@ fn with_a_dead_member() -> Scene {
     let mut scene = Scene::lost();
     let dead = record(2, NodeState::Member, Some(id(1, "one")));
     scene.store().members.insert(task(2), dead);
-    scene.at(2, Probe::Silent);
+    scene.at(2, Probe::Unreachable);
     scene
 }
 
@@ -71,7 +71,7 @@ fn any_sign_of_life_resets_the_loss_timer() {
         s.store().members.insert(task(3), other);
     };
     let listed = |s: &mut Scene| s.listed([2]);
-    let unreadable = |s: &mut Scene| s.at(3, Probe::Opaque("401".to_owned()));
+    let unreadable = |s: &mut Scene| s.at(3, Probe::Inconclusive("401".to_owned()));
     let unseen = |s: &mut Scene| s.store().own_heartbeat_seen = false;
     let resets: [(&str, &dyn Fn(&mut Scene)); 11] = [
         ("a member is reachable", &member),
@@ -310,7 +310,7 @@ fn a_joiner_that_has_received_collections_reports_holding_data() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
     assert_eq!(scene.round().state, NodeState::Joining);
     scene.seen.disk.collections = true;
-    for child in [Child::Stopped, Child::Resting("it ended".to_owned())] {
+    for child in [Child::Stopped, Child::Backoff("it ended".to_owned())] {
         scene.seen.child = child;
         assert_eq!(scene.round().state, NodeState::HoldsData);
     }

@@ -82,7 +82,7 @@ fn an_inconclusive_probe_always_blocks_the_bootstrap() {
     ] {
         for listed in [true, false] {
             let mut scene = Scene::empty();
-            scene.at(2, Probe::Opaque(what.to_owned()));
+            scene.at(2, Probe::Inconclusive(what.to_owned()));
             if listed {
                 scene.listed([2]);
             }
@@ -101,12 +101,12 @@ fn an_inconclusive_probe_always_blocks_the_bootstrap() {
 #[test]
 fn the_unreadable_alarm_timer_resets_once_all_probes_are_conclusive() {
     let mut scene = Scene::empty();
-    scene.at(2, Probe::Opaque("401".to_owned()));
+    scene.at(2, Probe::Inconclusive("401".to_owned()));
     scene.rounds(CLAIM_TIMEOUT.as_secs() / 5);
-    scene.at(2, Probe::Silent);
+    scene.at(2, Probe::Unreachable);
     scene.dns_fails();
     scene.round();
-    scene.at(2, Probe::Opaque("401".to_owned()));
+    scene.at(2, Probe::Inconclusive("401".to_owned()));
     assert!(scene.round().alarms.is_empty());
 }
 

@@ -29,7 +29,7 @@ fn grant(scene: &mut Scene, n: u8, kind: GrantKind, task: TaskId) {
 fn looping() -> Scene {
     let mut scene = Scene::member();
     scene.at(2, confirmed(2, formed(1, "one")));
-    scene.seen.child = Child::Resting("exit 101".to_owned());
+    scene.seen.child = Child::Backoff("exit 101".to_owned());
     scene.seen.crash_loop = Some("exit 101".to_owned());
     scene
 }

@@ -38,7 +38,7 @@ pub fn half_lost() -> Scene {
         scene.store().members.insert(task(n), member);
     }
     for n in 4..=6 {
-        scene.at(n, Probe::Silent);
+        scene.at(n, Probe::Unreachable);
     }
     scene.listed([2, 3]);
     scene
@@ -209,7 +209,7 @@ fn every_unmet_precondition_blocks_the_claim() {
         }),
         ("an address in DNS is unreachable", &|s| s.listed([2, 3, 4])),
         ("a probe is inconclusive", &|s| {
-            s.at(7, Probe::Opaque("401".to_owned()))
+            s.at(7, Probe::Inconclusive("401".to_owned()))
         }),
         ("a task is joining another generation", &|s| {
             s.at(
@@ -289,7 +289,7 @@ fn a_local_pause_or_a_newly_unreachable_survivor_resets_the_timer() {
     assert!((0..6).any(|_| claims_recovery(&scene.round())));
     let mut scene = half_lost();
     scene.rounds(COMPLETE - 4);
-    scene.at(3, Probe::Silent);
+    scene.at(3, Probe::Unreachable);
     scene.listed([2]);
     assert!(!(0..COMPLETE - 4).any(|_| claims_recovery(&scene.round())));
     assert!((0..6).any(|_| claims_recovery(&scene.round())));
@@ -322,7 +322,7 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
     stops_for_claim(&mut scene, 3);
     waits(&scene.round(), "first: task-2");
     // The claimant does not wait for a survivor that has died since, even if DNS still lists it.
-    scene.at(2, Probe::Silent);
+    scene.at(2, Probe::Unreachable);
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
     acts(&scene.round(), &Action::StartReinit);
@@ -509,7 +509,7 @@ fn a_survivor_whose_writes_commit_abandons_the_claim() {
 fn a_claimant_that_dies_is_not_waited_for() {
     let mut scene = held();
     stops_for_claim(&mut scene, 2);
-    scene.at(3, Probe::Silent);
+    scene.at(3, Probe::Unreachable);
     scene.seen.child = Child::Stopped;
     let decision = scene.wait(CLAIM_TIMEOUT);
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
@@ -542,7 +542,7 @@ fn a_listed_survivor_rejoins_with_its_data() {
     acts(&decision, &expected);
     assert_eq!(decision.state, NodeState::HoldsData);
     // If only the store shows the new generation, the task waits for a member to rejoin through.
-    scene.at(3, Probe::Silent);
+    scene.at(3, Probe::Unreachable);
     waits(&scene.round(), "none of its members is reachable");
     // A peer's cluster identity alone is also enough.
     let mut by_peer = rejoining();
@@ -591,7 +591,7 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
         let mut scene = rejoiner([], joined);
         scene.seen.disk.voters = voters;
         assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
-        scene.seen.child = Child::Resting("exit 101".to_owned());
+        scene.seen.child = Child::Backoff("exit 101".to_owned());
         acts(&scene.round(), &Action::Wait);
     }
     let mut inside = rejoiner([1, 3], true);

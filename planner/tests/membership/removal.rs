@@ -66,7 +66,7 @@ fn a_stable_period_resets_the_count_of_consensus_stops() {
 fn the_only_other_member_is_trusted_after_a_grace_period() {
     let mut scene = stopped_in_a_pair();
     acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Resting("back-off".to_owned());
+    scene.seen.child = Child::Backoff("back-off".to_owned());
     kept_for_the_operator(&scene.rounds(10));
     // The verdict persists after the witness disappears.
     scene.seen.peers.clear();

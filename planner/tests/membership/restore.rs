@@ -137,9 +137,9 @@ fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_time
 
     let alive = record(2, NodeState::Member, Some(id(1, "one")));
     heartbeats.store().members.insert(task(2), alive);
-    heartbeats.at(2, Probe::Silent);
+    heartbeats.at(2, Probe::Unreachable);
     waits(&heartbeats.rounds(COMPLETE - 1), "lists cluster members");
-    heartbeats.at(3, Probe::Opaque("401".to_owned()));
+    heartbeats.at(3, Probe::Inconclusive("401".to_owned()));
     assert!(!claims(&heartbeats.rounds(COMPLETE * 2)));
 }
 

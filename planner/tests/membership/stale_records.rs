@@ -141,7 +141,7 @@ impl Case {
             cluster_identity: Observed::Known(Some(formed())),
             listed: Observed::Known([PeerId(1), PeerId(2)].into()),
             commits: Observed::Known(true),
-            there: Probe::Silent,
+            there: Probe::Unreachable,
         }
     }
 
@@ -207,7 +207,7 @@ fn any_doubt_keeps_the_record() {
     });
     refused("it is reachable", |case| case.there = answering("dead"));
     refused("something responds at its address", |case| {
-        case.there = Probe::Opaque("it refuses our API key with 401".to_owned());
+        case.there = Probe::Inconclusive("it refuses our API key with 401".to_owned());
     });
 }
 

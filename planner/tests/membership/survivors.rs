@@ -136,7 +136,7 @@ fn replicas_are_dropped_only_in_favour_of_members_stable_for_two_heartbeats() {
     scene.seen.child = crate::scene::running(inside);
     let founder = scene.seen.peers.get(&address(3)).cloned().unwrap();
     for _ in 0..8 {
-        scene.at(3, Probe::Silent);
+        scene.at(3, Probe::Unreachable);
         acts(&scene.round(), &Action::Wait);
         scene.at(3, founder.clone());
         acts(&scene.rounds(2), &Action::Wait);
@@ -166,7 +166,7 @@ fn a_survivor_with_stale_data_rejoins_last() {
 fn claimant_lost() -> Scene {
     let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
-    scene.at(3, Probe::Silent);
+    scene.at(3, Probe::Unreachable);
     scene.listed([2]);
     survivor(&mut scene, 2, |report| {
         report.state = NodeState::HoldsData;
@@ -301,7 +301,7 @@ fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout(
 fn one_iteration_without_the_cannot_claim_report_resets_that_timer() {
     let interruptions: [(&str, &dyn Fn(&mut Scene)); 3] = [
         ("it can", &|s| cannot(s, None)),
-        ("its response is lost", &|s| s.at(2, Probe::Silent)),
+        ("its response is lost", &|s| s.at(2, Probe::Unreachable)),
         ("it reports no commit index", &|s| {
             survivor(s, 2, |report| report.details.commit = None);
         }),
@@ -353,7 +353,7 @@ fn after_a_failed_claim_the_task_lets_other_survivors_try() {
     assert!(matches!(last.action, Action::Abandon { number: 2, .. }));
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     scene.seen.child = Child::Stopped;
-    scene.at(4, Probe::Silent);
+    scene.at(4, Probe::Unreachable);
     let decision = scene.round();
     assert!(
         decision

@@ -111,11 +111,11 @@ impl World {
 
     fn probe(&self, from: &Task, address: u8) -> Probe {
         let Some(i) = self.tasks.iter().position(|t| t.address == address) else {
-            return Probe::Silent;
+            return Probe::Unreachable;
         };
         let task = &self.tasks[i];
         if !task.awake() || task.cut || from.cut {
-            return Probe::Silent;
+            return Probe::Unreachable;
         }
         let group = task.group.filter(|_| task.up);
         let is_member = task.state == NodeState::Member;

@@ -92,7 +92,7 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
             witnesses: [witness].into(),
             lasted: Duration::from_secs(60),
         };
-        let grace_period = sim.settings.patience.as_secs();
+        let grace_period = sim.settings.grace_period.as_secs();
         let alarms = Monitor::new().see_view(&sim.settings, &view, grace_period + 1);
         let occupied = Concern::Occupied(PeerId(3));
         assert_eq!(alarms.contains(&occupied), raised, "{witness}: {alarms:?}");
@@ -154,11 +154,14 @@ fn an_unreadable_cluster_raises_an_alarm_after_the_grace_period() {
     let sim = three();
     let mut monitor = Monitor::new();
     monitor.see(&sim, 1);
-    for _ in 0..sim.settings.patience.as_secs() {
+    for _ in 0..sim.settings.grace_period.as_secs() {
         assert_eq!(monitor.concerns.alarms(&sim.settings), []);
         monitor.concerns.blind(ROUND);
     }
-    assert_eq!(monitor.concerns.alarms(&sim.settings), [Concern::Blind]);
+    assert_eq!(
+        monitor.concerns.alarms(&sim.settings),
+        [Concern::ClusterUnreadable]
+    );
     let long = sim.settings.sight_timeout.as_secs() + 1;
     assert_eq!(monitor.see(&sim, long), []);
 }
@@ -203,13 +206,13 @@ fn an_unavailable_shard_raises_an_alarm_after_the_grace_period() {
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
     let mut monitor = Monitor::new();
-    let grace_period = sim.settings.patience.as_secs();
+    let grace_period = sim.settings.grace_period.as_secs();
     assert_eq!(monitor.see(&sim, grace_period), []);
     let lone = ShardRef {
         collection: "lone".into(),
         shard: ShardId(0),
     };
-    assert_eq!(monitor.see(&sim, 1), [Concern::Dark(lone.clone())]);
+    assert_eq!(monitor.see(&sim, 1), [Concern::Unavailable(lone.clone())]);
     // A recorded loss raises its alarm immediately and replaces the alarm for the unavailable shard.
     sim.losses.insert(lone.clone());
     assert_eq!(monitor.see(&sim, 1), [Concern::Lost(lone)]);

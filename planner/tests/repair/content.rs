@@ -7,7 +7,7 @@ use planner::repair::content::{
     Candidates, Confirmed, FEW_POINTS, PointDigest, Replaced, STABLE_READS, Tally, Values, Verdict,
     agree, caught_up, vote,
 };
-use planner::repair::missing_writes::{ComparedCopies, IncompleteCopies, MissingData};
+use planner::repair::missing_writes::{ComparedReplicas, IncompleteCopies, MissingData};
 use proptest::prelude::*;
 
 use crate::guards::{ONE, THREE, TWO};
@@ -143,7 +143,7 @@ fn without_a_majority_the_alarm_names_some_points_and_nothing_is_marked() {
     for point in [&[1, 2][..], &[1, 0], &[1, 2, 3], &[1, 2, 0], &[1, 1, 2, 2]] {
         let tally = tally(&[point; 1000], &[]);
         assert_eq!(tally.verdict(&Replaced::new()), Verdict::Alarm);
-        assert_eq!(tally.marks(&Verdict::Alarm), ComparedCopies::new());
+        assert_eq!(tally.marks(&Verdict::Alarm), ComparedReplicas::new());
         let text = tally.to_string();
         assert!(
             text.starts_with("no majority on 1000 points (0, 1, ") && text.ends_with(" 19, …)"),
@@ -206,7 +206,7 @@ fn replicas_are_equal_only_if_every_point_was_seen_equal() {
         u64::to_string,
     );
     assert_eq!(tally.verdict(&Replaced::new()), Verdict::Inconclusive);
-    assert_eq!(tally.marks(&Verdict::Inconclusive), ComparedCopies::new());
+    assert_eq!(tally.marks(&Verdict::Inconclusive), ComparedReplicas::new());
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn good() -> ClusterView {
     view.peers.insert(THREE, like.clone());
     view.peers.insert(FIVE, like);
     view.service.wanted_revision = Some("app:2".to_owned());
-    view.service.told = true;
+    view.service.from_ecs = true;
     view.wanted_tasks = Some(4);
     for (id, peer) in &mut view.peers {
         peer.task = Some(task(*id));
@@ -157,12 +157,12 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     }
     collection(&mut view).factor = 3;
     view.wanted_tasks = Some(3);
-    view.service.full = true;
+    view.service.at_capacity = true;
     check(
         &view,
         blocked,
         vec![
-            (|v| v.service.full = false, Refusal::NoReason),
+            (|v| v.service.at_capacity = false, Refusal::NoReason),
             (
                 |v| details(v, TWO).revision = Some("app:2".to_owned()),
                 Refusal::NoReason,
@@ -173,7 +173,7 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
         ],
     );
     // A rejected protection request also shows a blocked deployment, but promises no replacement, so three must remain.
-    view.service.full = false;
+    view.service.at_capacity = false;
     details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
     collection(&mut view).factor = 2;

@@ -8,11 +8,11 @@ use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::extra_copies::{self, ExtraCopies, ExtraCopyCount};
+use planner::repair::extra_copies::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard::Refusal;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
-use planner::repair::missing_writes::{ComparedCopies, MissingData};
+use planner::repair::missing_writes::{ComparedReplicas, MissingData};
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
@@ -31,15 +31,15 @@ fn one_too_many() -> ClusterView {
     view
 }
 
-fn same() -> ComparedCopies {
+fn same() -> ComparedReplicas {
     [(ONE, None), (TWO, None), (FOUR, None)].into()
 }
 
 /// Records one extra replica of `c/0`, followed by these comparison results.
-fn compare(view: &mut ClusterView, all: &[&ComparedCopies]) {
-    let mut extra = [(shard(0), ExtraCopyCount::of(1))].into();
+fn compare(view: &mut ClusterView, all: &[&ComparedReplicas]) {
+    let mut extra = [(shard(0), ExtraReplicaCount::of(1))].into();
     for found in all {
-        let found = [(shard(0), ComparedCopies::clone(found))].into();
+        let found = [(shard(0), ComparedReplicas::clone(found))].into();
         extra_copies::observe(&mut extra, &found, view);
         // An iteration without a comparison must not reset the count.
         extra_copies::observe(&mut extra, &BTreeMap::new(), view);
@@ -49,7 +49,7 @@ fn compare(view: &mut ClusterView, all: &[&ComparedCopies]) {
 
 fn lacks(view: &mut ClusterView, peer: PeerId, lack: MissingData) {
     let replica_set = collection(view).shards.get_mut(&ShardId(0)).unwrap();
-    replica_set.copies.get_mut(&peer).unwrap().lacks = Some(lack);
+    replica_set.replicas.get_mut(&peer).unwrap().missing_data = Some(lack);
 }
 
 fn drop_from(peer: PeerId) -> RepairAction {
@@ -120,9 +120,9 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
 
 #[test]
 fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
-    let differs: ComparedCopies = [(FOUR, Some(MissingData::Unclear))].into();
-    let two: ComparedCopies = [(ONE, None), (TWO, None)].into();
-    let unclear = ComparedCopies::new();
+    let differs: ComparedReplicas = [(FOUR, Some(MissingData::Unclear))].into();
+    let two: ComparedReplicas = [(ONE, None), (TWO, None)].into();
+    let unclear = ComparedReplicas::new();
     let refused = Err(Refusal::NotCompared(shard(0)));
     let mut view = one_too_many();
     for (all, expected) in [
@@ -169,7 +169,7 @@ fn spare() -> ClusterView {
     let mut view = one_too_many();
     let healed = collection(&mut view).shards.get_mut(&ShardId(1)).unwrap();
     healed
-        .copies
+        .replicas
         .values_mut()
         .for_each(|copy| *copy = super::guards::copy(true));
     view
@@ -216,13 +216,13 @@ fn only_replicas_created_beyond_the_desired_count_are_extra() {
         from: ONE,
         to,
     };
-    let begun = |view: &ClusterView, action: &RepairAction, extra: &ExtraCopies| {
+    let begun = |view: &ClusterView, action: &RepairAction, extra: &ExtraReplicas| {
         let mut extra = extra.clone();
         extra_copies::begun(&mut extra, view, action);
         extra
     };
-    let none = ExtraCopies::new();
-    let one: ExtraCopies = [(shard(0), ExtraCopyCount::of(1))].into();
+    let none = ExtraReplicas::new();
+    let one: ExtraReplicas = [(shard(0), ExtraReplicaCount::of(1))].into();
     let mut view = good();
     live(&mut view, TWO, unsure());
     // The replica on peer 2 may come back.

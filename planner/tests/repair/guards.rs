@@ -8,7 +8,7 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Disk, Pause, Peer, Shard, Transfer,
+    ClusterView, Collection, Disk, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
 };
 use planner::repair::guard::{self, Refusal};
 use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
@@ -35,12 +35,12 @@ pub fn ends(view: &mut ClusterView, peer: PeerId) {
     view.peers.get_mut(&peer).unwrap().details.ending = true;
 }
 
-pub fn copy(active: bool) -> Copy {
-    Copy {
-        state: CopyState::parse(if active { "Active" } else { "Dead" }),
+pub fn copy(active: bool) -> Replica {
+    Replica {
+        state: ReplicaState::parse(if active { "Active" } else { "Dead" }),
         bytes: Some(100),
-        unwell: if active { Duration::ZERO } else { LONG },
-        lacks: None,
+        inactive_for: if active { Duration::ZERO } else { LONG },
+        missing_data: None,
     }
 }
 
@@ -59,7 +59,7 @@ pub fn good() -> ClusterView {
     };
     let shard = |second: bool| Shard {
         key: None,
-        copies: [(ONE, copy(true)), (TWO, copy(second))].into(),
+        replicas: [(ONE, copy(true)), (TWO, copy(second))].into(),
     };
     let collection = Collection {
         factor: 2,
@@ -68,7 +68,7 @@ pub fn good() -> ClusterView {
         transfers: Vec::new(),
     };
     ClusterView {
-        us: ONE,
+        local_peer: ONE,
         commits: Observed::Known(true),
         paused: None,
         wanted_tasks: None,
@@ -105,12 +105,12 @@ pub fn collection(view: &mut ClusterView) -> &mut Collection {
 
 pub fn hold(view: &mut ClusterView, id: u32, peer: PeerId, active: bool) {
     let shard = collection(view).shards.get_mut(&ShardId(id)).unwrap();
-    shard.copies.insert(peer, copy(active));
+    shard.replicas.insert(peer, copy(active));
 }
 
 pub fn unhold(view: &mut ClusterView, id: u32, peer: PeerId) {
     let shard = collection(view).shards.get_mut(&ShardId(id)).unwrap();
-    shard.copies.remove(&peer);
+    shard.replicas.remove(&peer);
 }
 
 pub fn live(view: &mut ClusterView, peer: PeerId, liveness: Liveness) {
@@ -382,8 +382,12 @@ fn a_dead_peer_with_the_only_complete_replica_is_waited_for() {
     assert_eq!(may(&view, drop.clone()), Ok(()));
     // All other replicas are known to be missing data that the dead one may have.
     let found = collection(&mut view).shards.get_mut(&ShardId(0)).unwrap();
-    for (_, copy) in found.copies.iter_mut().filter(|(peer, _)| **peer != THREE) {
-        copy.lacks = Some(MissingData::Points);
+    for (_, copy) in found
+        .replicas
+        .iter_mut()
+        .filter(|(peer, _)| **peer != THREE)
+    {
+        copy.missing_data = Some(MissingData::Points);
     }
     let left = ControllerSettings::default().lost_copy_timeout - moment;
     assert_eq!(may(&view, drop.clone()), Err(Refusal::TooSoon { left }));
@@ -438,8 +442,8 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
                 |v| {
                     let copy = collection(v).shards.get_mut(&ShardId(0)).unwrap();
                     for peer in [ONE, TWO] {
-                        let state = CopyState::parse("Surprising");
-                        copy.copies.get_mut(&peer).unwrap().state = state;
+                        let state = ReplicaState::parse("Surprising");
+                        copy.replicas.get_mut(&peer).unwrap().state = state;
                     }
                 },
                 Refusal::LastCopy(shard(0)),
@@ -554,7 +558,7 @@ fn a_replica_that_qdrant_does_not_recover_is_resynchronised() {
         vec![(
             |v| {
                 let shard = collection(v).shards.get_mut(&ShardId(1)).unwrap();
-                shard.copies.get_mut(&TWO).unwrap().unwell = Duration::from_secs(100);
+                shard.replicas.get_mut(&TWO).unwrap().inactive_for = Duration::from_secs(100);
             },
             Refusal::TooSoon {
                 left: Duration::from_secs(200),

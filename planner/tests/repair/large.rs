@@ -6,7 +6,9 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
-use planner::repair::cluster_view::{ClusterView, Collection, Copy, CopyState, Disk, Peer, Shard};
+use planner::repair::cluster_view::{
+    ClusterView, Collection, Disk, Peer, Replica, ReplicaState, Shard,
+};
 use planner::repair::liveness::{DeathWitness, Liveness};
 
 /// The number of nodes in the cluster.
@@ -37,15 +39,18 @@ pub fn large() -> ClusterView {
     let mut next = 0;
     let mut shard = || {
         let holders = (0..3).map(|n| PeerId((next + n) % (NODES - 1) + 1));
-        let copy = Copy {
-            state: CopyState::Active,
+        let copy = Replica {
+            state: ReplicaState::Active,
             bytes: Some(1 << 20),
-            unwell: Duration::ZERO,
-            lacks: None,
+            inactive_for: Duration::ZERO,
+            missing_data: None,
         };
         let copies = holders.map(|peer| (peer, copy.clone())).collect();
         next += 3;
-        Shard { key: None, copies }
+        Shard {
+            key: None,
+            replicas: copies,
+        }
     };
     let mut collection = |shards: u32| {
         Observed::Known(Collection {
@@ -62,7 +67,7 @@ pub fn large() -> ClusterView {
     }
     collections.insert("large".into(), collection(LARGE));
     ClusterView {
-        us: PeerId(1),
+        local_peer: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
         wanted_tasks: Some(NODES as usize),
@@ -105,8 +110,8 @@ pub fn starve(view: &mut ClusterView) {
         .retain(|_, peer| peer.liveness == Liveness::Alive);
     let peers = &view.peers;
     for shard in shards(&mut view.collections) {
-        shard.copies.retain(|peer, _| peers.contains_key(peer));
-        shard.copies.pop_first();
+        shard.replicas.retain(|peer, _| peers.contains_key(peer));
+        shard.replicas.pop_first();
     }
 }
 
@@ -114,9 +119,9 @@ pub fn starve(view: &mut ClusterView) {
 pub fn unbalance(view: &mut ClusterView) {
     let crowded = NODES / 9;
     for shard in shards(&mut view.collections) {
-        let moved = std::mem::take(&mut shard.copies).into_iter();
+        let moved = std::mem::take(&mut shard.replicas).into_iter();
         let moved = moved.map(|(peer, copy)| (PeerId(peer.0 % crowded * 3 + 3), copy));
-        shard.copies = moved.collect();
+        shard.replicas = moved.collect();
     }
 }
 

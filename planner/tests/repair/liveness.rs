@@ -14,8 +14,8 @@ const ROUND: Duration = Duration::from_secs(5);
 /// The observation of a dead task after its DNS record has been removed.
 fn dead() -> PeerObservation {
     PeerObservation {
-        qdrant: PeerAnswer::Silent,
-        pid1: PeerAnswer::Silent,
+        qdrant: PeerAnswer::Unreachable,
+        pid1: PeerAnswer::Unreachable,
         heartbeat: Observed::Known(Some(3)),
         dns: Observed::Known(DnsListing::Absent { complete: true }),
         address_taken: Observed::Known(false),
@@ -164,7 +164,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
     };
     assert!(matches!(after(100, &hung).1, Liveness::Hung { .. }));
     let unclear = PeerObservation {
-        pid1: PeerAnswer::Unclear("401".to_owned()),
+        pid1: PeerAnswer::NotProbed("401".to_owned()),
         ..dead()
     };
     let why = UnsureReason::CouldNotAsk("401".to_owned());
@@ -340,7 +340,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     ));
     // A probe that fails because of a local error resets the timer too.
     let failed = PeerObservation {
-        pid1: PeerAnswer::Unclear("no free port".to_owned()),
+        pid1: PeerAnswer::NotProbed("no free port".to_owned()),
         ..dead()
     };
     see(failed, long);

@@ -14,8 +14,8 @@ use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
 use planner::repair::guard::{Refusal, may_rewrite};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ComparedCopies, IncompleteCopies, MissingData, Ticks, behind, lacking, needs_counts, remember,
-    without_interrupted_writes,
+    ComparedReplicas, IncompleteCopies, MissingData, Ticks, behind, lacking, needs_counts,
+    remember, without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
@@ -85,7 +85,7 @@ fn replicas_are_marked_as_behind_only_if_a_complete_one_exists() {
 #[test]
 fn missing_writes_are_remembered_although_later_ones_hide_them() {
     let known = [(ONE, MissingData::Writes), (TWO, MissingData::Points)].into();
-    assert_eq!(remember(&known, &ComparedCopies::new()), known);
+    assert_eq!(remember(&known, &ComparedReplicas::new()), known);
     assert_eq!(
         remember(&known, &[(ONE, None), (TWO, None)].into()),
         [(ONE, MissingData::Writes)].into()
@@ -126,7 +126,7 @@ fn good_replicas_are_not_rebuilt_from_one_with_a_newer_tick_but_missing_points()
 }
 
 fn look(divergence: &mut Divergence, seen: &[[u64; 2]]) -> Option<DivergenceState> {
-    let change = divergence.look(&shard(0), Some(ticks(seen)));
+    let change = divergence.record(&shard(0), Some(ticks(seen)));
     change.map(|change| change.verdict)
 }
 
@@ -181,14 +181,14 @@ fn unknown_clocks_neither_prove_nor_end_a_divergence() {
     let (mut divergence, older) = (Divergence::default(), [[5, 5], [5, 4]]);
     for _ in 0..9 {
         assert_eq!(look(&mut divergence, &older), None);
-        assert_eq!(divergence.look(&shard(0), None), None);
+        assert_eq!(divergence.record(&shard(0), None), None);
         assert_eq!(look(&mut divergence, &older), None);
         divergence.interrupted(|_| true);
     }
     for _ in 0..=LOOKS {
         look(&mut divergence, &older);
     }
-    assert_eq!(divergence.look(&shard(0), None), None);
+    assert_eq!(divergence.record(&shard(0), None), None);
     assert_eq!(divergence.behind(&shard(0)), None);
     assert_eq!(divergence.of(DivergenceState::Diverged).count(), 1);
     divergence.keep(|_| false);
@@ -197,7 +197,7 @@ fn unknown_clocks_neither_prove_nor_end_a_divergence() {
 
 fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
     let shard = collection(view).shards.get_mut(&ShardId(0)).unwrap();
-    shard.copies.get_mut(&peer).unwrap().lacks = lack;
+    shard.replicas.get_mut(&peer).unwrap().missing_data = lack;
 }
 
 /// Like [`good`], but `c/0` has all three replicas, and the one on peer 2 is missing writes.

@@ -9,7 +9,7 @@ use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeState, RecoveryStatus};
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Peer, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
 use planner::repair::liveness::Liveness;
 use planner::repair::liveness_tracker::{DnsListing, PeerAnswer, PeerObservation};
@@ -41,9 +41,9 @@ impl Sim {
             *other != peer && task.address == entry.address && other.0 > peer.0
         });
         let answer = |answers: bool| match (&entry.unclear, answers && !taken) {
-            (Some(why), _) => PeerAnswer::Unclear(why.clone()),
+            (Some(why), _) => PeerAnswer::NotProbed(why.clone()),
             (None, true) => PeerAnswer::Answers,
-            (None, false) => PeerAnswer::Silent,
+            (None, false) => PeerAnswer::Unreachable,
         };
         let running = !matches!(entry.task, Task::Dead);
         let listed = |p: &SimPeer| p.task != Task::Dead || self.now < p.silent_since + self.dns_lag;
@@ -105,7 +105,7 @@ impl Sim {
             (name.clone(), seen)
         });
         ClusterView {
-            us,
+            local_peer: us,
             commits: Observed::Known(self.commits()),
             paused: self.paused.clone(),
             wanted_tasks: self.wanted_tasks,
@@ -115,10 +115,10 @@ impl Sim {
             losses: self.losses.clone(),
             service: ServiceView {
                 complete: self.complete,
-                told: true,
+                from_ecs: true,
                 wanted_revision: self.wanted_revision.clone(),
                 orders: self.orders.clone(),
-                outside: self
+                waiting_tasks: self
                     .outside
                     .iter()
                     .map(|(id, zone)| (task_of(*id), outsider(zone.clone(), &self.revision)))
@@ -153,23 +153,23 @@ impl Sim {
     fn seen(&self, collection: &SimCollection) -> Collection {
         let shards = collection.shards.iter().map(|(id, copies)| {
             let copies = copies.iter().map(|(peer, copy)| {
-                let seen = Copy {
+                let seen = Replica {
                     state: match self.sabotage {
-                        Sabotage::AllActive => CopyState::Active,
-                        _ => CopyState::parse(copy.state),
+                        Sabotage::AllActive => ReplicaState::Active,
+                        _ => ReplicaState::parse(copy.state),
                     },
                     bytes: collection.bytes,
-                    unwell: match copy.is_active() {
+                    inactive_for: match copy.is_active() {
                         true => Duration::ZERO,
                         false => self.now.saturating_sub(copy.since),
                     },
-                    lacks: None,
+                    missing_data: None,
                 };
                 (*peer, seen)
             });
             let shard = Shard {
                 key: None,
-                copies: copies.collect(),
+                replicas: copies.collect(),
             };
             (ShardId(id.0), shard)
         });

@@ -11,9 +11,9 @@ use planner::records::{GrantKind, NodeDetails, NodeState};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Disk, Peer, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Disk, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
-use planner::repair::extra_copies::{self, ExtraCopies, ExtraCopyCount};
+use planner::repair::extra_copies::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard;
 use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use planner::repair::measure::measure;
@@ -44,9 +44,9 @@ fn complete(view: &mut ClusterView, action: &RepairAction) {
 }
 
 /// Records enough comparisons that find all replicas identical.
-fn compare(extra: &mut ExtraCopies, view: &ClusterView) {
+fn compare(extra: &mut ExtraReplicas, view: &ClusterView) {
     let same = |shard: &ShardRef| {
-        let holders = view.shard(shard)?.copies.keys();
+        let holders = view.shard(shard)?.replicas.keys();
         Some((shard.clone(), holders.map(|peer| (*peer, None)).collect()))
     };
     let found = extra.keys().filter_map(same).collect();
@@ -61,7 +61,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let is = |t: &Transfer| t.shard == shard.shard && t.from == *from && t.to == *to;
             let index = transfers.position(is).unwrap();
             let transfer = entry.transfers.remove(index);
-            let copies = &mut entry.shards.get_mut(&shard.shard).unwrap().copies;
+            let copies = &mut entry.shards.get_mut(&shard.shard).unwrap().replicas;
             match transfer.sync {
                 true => drop(copies.insert(*to, copy(false, Some(1), Duration::ZERO))),
                 false => drop(copies.remove(to)),
@@ -75,14 +75,14 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
         RepairAction::DropReplica { shard, peer } => {
             let entry = collection(view, &shard.collection);
             let shard = entry.shards.get_mut(&shard.shard).unwrap();
-            shard.copies.remove(peer).expect("a replica to drop");
+            shard.replicas.remove(peer).expect("a replica to drop");
         }
         RepairAction::Grant(grant) => {
             // The task uses the permission immediately.
             view.service.orders.grant = Some(grant.clone());
             match grant.kind {
                 GrantKind::Join => {
-                    let task = view.service.outside.remove(&grant.task).unwrap();
+                    let task = view.service.waiting_tasks.remove(&grant.task).unwrap();
                     let id = view.peers.keys().map(|id| id.0).max().unwrap().max(20);
                     let newcomer = Peer {
                         liveness: Liveness::Alive,
@@ -129,7 +129,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                     panic!("known");
                 };
                 for shard in entry.shards.values_mut() {
-                    let held = shard.copies.remove(peer);
+                    let held = shard.replicas.remove(peer);
                     let force = matches!(action, RepairAction::RemoveLostPeer { .. });
                     assert!(held.is_none() || force, "Qdrant would refuse");
                 }
@@ -145,7 +145,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                     panic!("known");
                 };
                 for shard in entry.shards.values_mut() {
-                    shard.copies.remove(peer);
+                    shard.replicas.remove(peer);
                 }
             }
         }
@@ -154,14 +154,17 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let entry = collection(view, &shard.collection);
             let shard = entry.shards.get_mut(&shard.shard).unwrap();
             // A new replica has the size of its source, and is missing the same data.
-            let (bytes, lacks) = (shard.copies[from].bytes, shard.copies[from].lacks);
-            let made = Copy {
-                lacks,
+            let (bytes, lacks) = (
+                shard.replicas[from].bytes,
+                shard.replicas[from].missing_data,
+            );
+            let made = Replica {
+                missing_data: lacks,
                 ..copy(true, bytes, Duration::ZERO)
             };
-            shard.copies.insert(*to, made);
+            shard.replicas.insert(*to, made);
             if matches!(action, RepairAction::MoveReplica { .. }) {
-                shard.copies.remove(from);
+                shard.replicas.remove(from);
             }
         }
         RepairAction::RaiseFactor {
@@ -183,12 +186,12 @@ fn collection<'a>(view: &'a mut ClusterView, name: &CollectionName) -> &'a mut C
     entry
 }
 
-fn copy(active: bool, bytes: Option<u64>, unwell: Duration) -> Copy {
-    Copy {
-        state: CopyState::parse(if active { "Active" } else { "Partial" }),
+fn copy(active: bool, bytes: Option<u64>, inactive_for: Duration) -> Replica {
+    Replica {
+        state: ReplicaState::parse(if active { "Active" } else { "Partial" }),
         bytes,
-        unwell: if active { Duration::ZERO } else { unwell },
-        lacks: None,
+        inactive_for: if active { Duration::ZERO } else { inactive_for },
+        missing_data: None,
     }
 }
 
@@ -259,7 +262,7 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
 }
 
 fn shard() -> impl Strategy<Value = Shard> {
-    let unwell = prop::sample::select(vec![Duration::ZERO, LONG]);
+    let inactive_for = prop::sample::select(vec![Duration::ZERO, LONG]);
     let bytes = prop::option::weighted(0.9, 1..50_u64);
     let lacks = prop::sample::select(vec![
         MissingData::Writes,
@@ -267,14 +270,17 @@ fn shard() -> impl Strategy<Value = Shard> {
         MissingData::Unclear,
     ]);
     let lacks = prop::option::weighted(0.1, lacks);
-    let any = (prop::bool::weighted(0.8), bytes, unwell, lacks);
-    let copy = any.prop_map(|(active, bytes, unwell, lacks)| Copy {
-        lacks,
-        ..copy(active, bytes, unwell)
+    let any = (prop::bool::weighted(0.8), bytes, inactive_for, lacks);
+    let copy = any.prop_map(|(active, bytes, inactive_for, lacks)| Replica {
+        missing_data: lacks,
+        ..copy(active, bytes, inactive_for)
     });
     // Peers 1 to 8 may exist; 9 never does.
     let copies = prop::collection::btree_map((1..=9_u64).prop_map(PeerId), copy, 0..5);
-    copies.prop_map(|copies| Shard { key: None, copies })
+    copies.prop_map(|copies| Shard {
+        key: None,
+        replicas: copies,
+    })
 }
 
 fn some_collection() -> impl Strategy<Value = Observed<Collection>> {
@@ -325,7 +331,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
             (us.liveness, us.voter, us.leaving) = (Liveness::Alive, true, false);
             let names = ["c", "d", "e"].map(CollectionName::from).into_iter();
             ClusterView {
-                us: PeerId(1),
+                local_peer: PeerId(1),
                 commits: Observed::Known(true),
                 paused: None,
                 // No replacement task is expected.
@@ -337,7 +343,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
                 service: ServiceView {
                     unlisted: [(PeerId(9), unlisted)].into(),
                     complete: outside.1,
-                    outside: (0..outside.0).map(outsider).collect(),
+                    waiting_tasks: (0..outside.0).map(outsider).collect(),
                     ..ServiceView::default()
                 },
             }
@@ -353,7 +359,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
             entry.shards.keys().map(shard)
         });
         let mut copies = all
-            .filter_map(|shard| Some((shard, ExtraCopyCount::of(extra?))))
+            .filter_map(|shard| Some((shard, ExtraReplicaCount::of(extra?))))
             .collect();
         compare(&mut copies, &view);
         view.service.extra = copies;
@@ -422,11 +428,11 @@ proptest! {
                 RepairAction::DropReplica { shard, peer } => {
                     let entry = &view.peers[&peer];
                     let extra = view.service.extra.contains_key(&shard);
-                    prop_assert!(view.dead(peer) || entry.leaving || entry.ends() || extra);
+                    prop_assert!(view.dead(peer) || entry.leaving || entry.is_stopping() || extra);
                 }
                 RepairAction::RemoveStoppingPeer { peer } => {
                     let entry = &view.peers[&peer];
-                    prop_assert!(entry.leaving || entry.ends());
+                    prop_assert!(entry.leaving || entry.is_stopping());
                 }
                 RepairAction::ForgetUnlisted { peer } => prop_assert!(!view.peers.contains_key(&peer)),
                 _ => {}
@@ -443,19 +449,19 @@ proptest! {
             let Observed::Known(entry) = entry else { panic!("known") };
             entry.transfers.clear();
             for shard in entry.shards.values_mut() {
-                shard.copies.retain(|peer, _| view.peers.contains_key(peer));
-                shard.copies.values_mut().for_each(|entry| *entry = copy(true, Some(7), LONG));
+                shard.replicas.retain(|peer, _| view.peers.contains_key(peer));
+                shard.replicas.values_mut().for_each(|entry| *entry = copy(true, Some(7), LONG));
             }
-            entry.shards.retain(|_, shard| !shard.copies.is_empty());
+            entry.shards.retain(|_, shard| !shard.replicas.is_empty());
         }
         run_to_rest(&mut view);
         let zones: BTreeSet<_> = view.peers.values().map(|peer| &peer.zone).collect();
         for (name, entry) in view.known() {
             for (id, shard) in &entry.shards {
-                let used: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
-                let wanted = shard.copies.len().min(zones.len());
+                let used: BTreeSet<_> = shard.replicas.keys().map(|p| &view.peers[p].zone).collect();
+                let wanted = shard.replicas.len().min(zones.len());
                 prop_assert_eq!(used.len(), wanted, "{}/{}", name, id.0);
-                prop_assert!(shard.copies.len() >= (entry.factor as usize).min(view.peers.len()));
+                prop_assert!(shard.replicas.len() >= (entry.factor as usize).min(view.peers.len()));
             }
         }
     }
@@ -477,7 +483,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
     });
     let shards = shards.iter().map(|holders| Shard {
         key: None,
-        copies: holders
+        replicas: holders
             .iter()
             .map(|peer| (PeerId(*peer), copy(true, Some(7), LONG)))
             .collect(),
@@ -489,7 +495,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
         transfers: Vec::new(),
     };
     ClusterView {
-        us: PeerId(1),
+        local_peer: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
         // No replacement task is expected.
@@ -527,7 +533,7 @@ fn six_peers_in_three_zones_converge_to_one_replica_each() {
             let holders: Vec<PeerId> = entry
                 .shards
                 .values()
-                .flat_map(|s| s.copies.keys().copied())
+                .flat_map(|s| s.replicas.keys().copied())
                 .collect();
             assert_eq!(holders.len(), 6, "{began:?}");
             assert_eq!(
@@ -536,7 +542,8 @@ fn six_peers_in_three_zones_converge_to_one_replica_each() {
                 "{began:?}"
             );
             for shard in entry.shards.values() {
-                let zones: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
+                let zones: BTreeSet<_> =
+                    shard.replicas.keys().map(|p| &view.peers[p].zone).collect();
                 assert_eq!(zones.len(), 3, "{began:?}");
             }
         }
@@ -558,9 +565,9 @@ fn other_cluster_shapes_converge_to_a_balanced_state() {
                 let entry = view.collection(&"c".into()).unwrap();
                 let copies = 3.min(peers);
                 for shard in entry.shards.values() {
-                    assert_eq!(shard.copies.len(), copies, "{peers} peers, {zones:?}");
+                    assert_eq!(shard.replicas.len(), copies, "{peers} peers, {zones:?}");
                     let used: BTreeSet<_> = shard
-                        .copies
+                        .replicas
                         .keys()
                         .map(|p| view.peers[p].zone.clone())
                         .collect();
@@ -569,7 +576,7 @@ fn other_cluster_shapes_converge_to_a_balanced_state() {
                 }
                 let mut load: BTreeMap<PeerId, usize> =
                     view.peers.keys().map(|peer| (*peer, 0)).collect();
-                for peer in entry.shards.values().flat_map(|s| s.copies.keys()) {
+                for peer in entry.shards.values().flat_map(|s| s.replicas.keys()) {
                     *load.get_mut(peer).unwrap() += 1;
                 }
                 let (most, fewest) = (load.values().max(), load.values().min());

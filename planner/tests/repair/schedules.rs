@@ -91,7 +91,7 @@ fn settings() -> ControllerSettings {
         dead_timeout: seconds(20),
         lost_copy_timeout: seconds(200),
         replacement_wait: seconds(60),
-        patience: seconds(60),
+        grace_period: seconds(60),
         stall_timeout: seconds(100),
         resync_timeout: seconds(60),
         appear_timeout: seconds(20),

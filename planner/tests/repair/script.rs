@@ -220,7 +220,7 @@ pub fn resting(sim: &Sim) -> bool {
                 | Waiting::Replacement { .. }
                 | Waiting::BalanceLater { .. }
                 | Waiting::Surplus { .. }
-                | Waiting::ExtraCopies { .. }
+                | Waiting::ExtraReplicas { .. }
                 | Waiting::Blocked { .. }
                 | Waiting::Recovering { .. }
         )

@@ -103,7 +103,7 @@ pub fn plan(plan: &RepairPlan) -> String {
         (r.single, "with one healthy replica"),
         (r.crowded, "unevenly spread across zones"),
         (r.spare, "with extra replicas"),
-        (r.dark.len(), "without a healthy replica"),
+        (r.unavailable.len(), "without a healthy replica"),
         (r.broken.len(), "lost and in need of a restore"),
     ] {
         if count > 0 {

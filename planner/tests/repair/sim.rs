@@ -10,7 +10,7 @@ use planner::obstacle::Obstacle;
 use planner::records::{ControllerOrders, GrantKind};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{Disk, Pause};
-use planner::repair::extra_copies::{self, ExtraCopies};
+use planner::repair::extra_copies::{self, ExtraReplicas};
 use planner::repair::guard;
 use planner::repair::liveness_tracker::LivenessTracker;
 use planner::repair::memory::ControllerMemory;
@@ -115,7 +115,7 @@ pub struct Sim {
     pub collections: BTreeMap<CollectionName, SimCollection>,
     pub losses: BTreeSet<ShardRef>,
     /// The record of extra replicas, which survives a change of controller.
-    pub extra: ExtraCopies,
+    pub extra: ExtraReplicas,
     /// The initial formation has finished, so tasks need permission to join and to become ready.
     pub complete: bool,
     pub orders: ControllerOrders,
@@ -166,7 +166,7 @@ impl Sim {
             peers: BTreeMap::new(),
             collections: BTreeMap::new(),
             losses: BTreeSet::new(),
-            extra: ExtraCopies::new(),
+            extra: ExtraReplicas::new(),
             complete: false,
             orders: ControllerOrders::default(),
             revision: "app:1".to_owned(),
@@ -393,7 +393,7 @@ impl Sim {
         let mut view = self.view(us);
         // In this model every comparison finds the replicas identical.
         let same = |shard: &ShardRef| {
-            let holders = view.shard(shard)?.copies.keys();
+            let holders = view.shard(shard)?.replicas.keys();
             Some((shard.clone(), holders.map(|peer| (*peer, None)).collect()))
         };
         let found = self.extra.keys().filter_map(same).collect();

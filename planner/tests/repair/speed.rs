@@ -35,7 +35,7 @@ fn a_plan_for_a_thousand_nodes() {
     let copies: usize = view
         .known()
         .flat_map(|(_, c)| c.shards.values())
-        .map(|s| s.copies.len())
+        .map(|s| s.replicas.len())
         .sum();
     assert!(copies >= 10_000, "{copies}");
     timed("one node empty, the rest even", &view);

@@ -101,7 +101,13 @@ fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     let shards = shards.iter().map(|(id, holders)| {
         let copies = holders.iter().map(|peer| (*peer, copy(true)));
         let (key, copies) = (None, copies.collect());
-        (ShardId(*id), Shard { key, copies })
+        (
+            ShardId(*id),
+            Shard {
+                key,
+                replicas: copies,
+            },
+        )
     });
     entry.shards = shards.collect();
     view

@@ -92,7 +92,7 @@ async fn costs_at_rest(leader: &Task) -> Result<()> {
     for _ in 0..5 {
         let answer = ask::canary(leader).await?;
         let canary: Outcome = serde_json::from_str(&answer).context(answer)?;
-        canaries.push(canary.is_well().then_some(canary.seconds));
+        canaries.push(canary.succeeded().then_some(canary.seconds));
     }
     let scrape = Spread::of(scrapes).context("scrapes")?.median;
     println!("a scrape: {scrape:.1} ms; canaries: {canaries:.2?} s");

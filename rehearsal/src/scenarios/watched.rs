@@ -212,7 +212,7 @@ async fn canary(world: &World) -> Result<(), Failure> {
         }
     };
     let all = outcome.steps.len() == 5 && outcome.nodes == world.size();
-    match all && outcome.is_well() && outcome.seconds <= CANARY {
+    match all && outcome.succeeded() && outcome.seconds <= CANARY {
         true => {
             world.step(format!("a canary took {:.2} s", outcome.seconds));
             Ok(())

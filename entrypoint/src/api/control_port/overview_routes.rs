@@ -33,7 +33,7 @@ const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State for the monitoring routes.
 #[derive(Clone)]
-pub(crate) struct Watching {
+pub(crate) struct Monitoring {
     /// Grants access to the read-only routes.
     pub read_only_key: Option<Secret>,
     pub canary: Canary,
@@ -58,7 +58,7 @@ pub(super) async fn page() -> Response {
 }
 
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
-    let qdrant = shared.backups.watching.qdrant.recent().await;
+    let qdrant = shared.backups.monitoring.qdrant.recent().await;
     let samples = metrics::collect(&shared.board.borrow().status, qdrant, Timestamp::now());
     ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], samples.text()).into_response()
 }
@@ -107,7 +107,10 @@ pub(super) async fn events() -> Response {
 }
 
 pub(super) async fn peers(State(shared): State<Shared>) -> Response {
-    match peers::of(&shared.board.borrow().status, shared.backups.watching.ports) {
+    match peers::of(
+        &shared.board.borrow().status,
+        shared.backups.monitoring.ports,
+    ) {
         Some(peers) => Json(peers).into_response(),
         None => {
             let why = "this task is not a cluster member at the moment; query another task\n";
@@ -131,7 +134,7 @@ pub(super) async fn canary(
             }
         }
     }
-    match shared.backups.watching.canary.now().await {
+    match shared.backups.monitoring.canary.now().await {
         Ok(outcome) => Json(outcome).into_response(),
         Err(why) => (StatusCode::CONFLICT, format!("{why:#}\n")).into_response(),
     }
@@ -145,9 +148,9 @@ async fn forward_to_leader(
     path: &str,
     timeout: Duration,
 ) -> Option<Result<(StatusCode, Value)>> {
-    let port = shared.backups.watching.control_port;
+    let port = shared.backups.monitoring.control_port;
     let at = overview::controller(&shared.board.borrow().status, port)?;
-    let tls = shared.backups.watching.tls.as_ref();
+    let tls = shared.backups.monitoring.tls.as_ref();
     let scheme = match tls.and_then(Tls::between_tasks) {
         Some(_) => "https",
         None => "http",

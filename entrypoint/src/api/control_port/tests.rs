@@ -18,7 +18,7 @@ use crate::store::DirectoryStore;
 use planner::observed::Observed;
 use planner::records::{NodeReport, NodeState as TaskState};
 
-pub(crate) fn board() -> Board {
+pub(crate) fn board() -> SharedStatus {
     let address = [127, 0, 0, 1].into();
     let status = Status {
         state: TaskState::Empty,
@@ -26,13 +26,17 @@ pub(crate) fn board() -> Board {
         oldest_qdrant: Observed::Known("1.19.0".to_owned()),
         ..Status::starting("vectors", &"t".into(), address, "http://127.0.0.1:6335")
     };
-    Board {
+    SharedStatus {
         status,
-        turned: Instant::now(),
+        last_progress: Instant::now(),
     }
 }
 
-async fn start(board: Board, keys: &[&str], timeout: Duration) -> (String, watch::Sender<Board>) {
+async fn start(
+    board: SharedStatus,
+    keys: &[&str],
+    timeout: Duration,
+) -> (String, watch::Sender<SharedStatus>) {
     // Nothing listens on this port.
     let nowhere = "127.0.0.1:1".parse::<SocketAddr>().unwrap();
     let nowhere = qdrant_api::BaseUrl::try_from(nowhere).unwrap();
@@ -48,8 +52,8 @@ async fn start(board: Board, keys: &[&str], timeout: Duration) -> (String, watch
 }
 
 /// State for the monitoring routes, with a control port on which no other task listens.
-pub(crate) fn watching(qdrant: &Client) -> Watching {
-    Watching {
+pub(crate) fn watching(qdrant: &Client) -> Monitoring {
+    Monitoring {
         read_only_key: Some(Secret::new("reader")),
         canary: crate::canary::Canary::new(
             qdrant.clone(),
@@ -69,12 +73,12 @@ pub(crate) fn watching(qdrant: &Client) -> Watching {
 
 /// Starts a control port in front of the given Qdrant, configured with `env`.
 async fn serve_with(
-    board: Board,
+    board: SharedStatus,
     keys: &[&str],
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
-) -> (String, watch::Sender<Board>) {
+) -> (String, watch::Sender<SharedStatus>) {
     let (sender, reader) = watch::channel(board);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
@@ -84,7 +88,7 @@ async fn serve_with(
     let nothing = DirectoryStore::new("/nonexistent");
     let backup_store = BackupStore::new(Arc::new(nothing), timeout, crate::backup::OPEN);
     let sources = RestoreSources::new(&config(env), backup_store.clone());
-    let restoring = Restoring::new(&config(env), qdrant.clone(), sources.clone());
+    let restoring = RestoreRequests::new(&config(env), qdrant.clone(), sources.clone());
     let file_server = FileServer::new(backup_store);
     let loader = ReplicaLoader::new(qdrant.clone(), 0, None);
     let watching = watching(&qdrant);
@@ -98,10 +102,10 @@ async fn serve_with(
         BackupHandles {
             file_server,
             loader,
-            asking,
-            restoring,
+            backup_requests: asking,
+            restore_requests: restoring,
             sources,
-            watching,
+            monitoring: watching,
         },
     ));
     (base, sender)

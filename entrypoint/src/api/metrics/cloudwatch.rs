@@ -14,13 +14,17 @@ use super::figures::Samples;
 use super::list::ALL;
 use crate::config::{Name, Period as Pause};
 use crate::log;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// The prefix of alarm metrics. They are sent only while the alarm is active, so inactive alarms cost nothing.
 pub(crate) const ALARM_PREFIX: &str = "alarm_";
 
 /// Logs one line per interval until the process exits. `namespace` defaults to the service name.
-pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespace: Option<Name>) {
+pub(crate) async fn run(
+    mut board: watch::Receiver<SharedStatus>,
+    pause: Pause,
+    namespace: Option<Name>,
+) {
     let Pause::Every(pause) = pause else { return };
     loop {
         let raised = raised_within(&mut board, pause).await;
@@ -37,7 +41,7 @@ pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespa
 /// Collects every alarm that is active at any moment of the interval. Some, such as cluster loss, clear too quickly to
 /// be sampled.
 pub(crate) async fn raised_within(
-    board: &mut watch::Receiver<Board>,
+    board: &mut watch::Receiver<SharedStatus>,
     pause: Duration,
 ) -> BTreeSet<AlarmName> {
     let end = Instant::now() + pause;

@@ -75,13 +75,13 @@ pub(super) fn controller(samples: &mut Samples, status: &Status) {
         return;
     }
     samples.put(&m::SHARDS, Some(report.shards));
-    let copies = &seen.copies;
+    let copies = &seen.replicas;
     let complete = report.shards.saturating_sub(copies.short);
     samples.put(&m::SHARDS_COMPLETE, Some(complete));
     samples.put(&m::SHARDS_INCOMPLETE, Some(copies.short));
     samples.put(&m::SHARDS_ONE_COPY, Some(report.single));
     samples.put(&m::SHARDS_ZONE_SHORT, Some(report.crowded));
-    samples.put(&m::SHARDS_UNAVAILABLE, Some(report.dark.len()));
+    samples.put(&m::SHARDS_UNAVAILABLE, Some(report.unavailable.len()));
     samples.put(&m::SHARDS_LOST, Some(report.broken.len()));
     samples.put(&m::SHARDS_DIVERGED, Some(status.comparison.diverged.len()));
     for (shard, at) in &status.comparison.compared {
@@ -142,7 +142,7 @@ pub(super) fn canary(samples: &mut Samples, status: &Status, now: Timestamp) {
     let Some(canary) = status.latest_canary() else {
         return;
     };
-    samples.put(&m::CANARY_OK, Some(canary.is_well()));
+    samples.put(&m::CANARY_OK, Some(canary.succeeded()));
     let age = now.duration_since(canary.at).as_secs_f64();
     samples.put(&m::CANARY_AGE, Some(age));
     samples.put(&m::CANARY_SECONDS, Some(canary.seconds));

@@ -14,7 +14,9 @@ use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, VerificationLevel};
-use planner::repair::cluster_view::{ClusterView, Collection, Copy, CopyState, ServiceView, Shard};
+use planner::repair::cluster_view::{
+    ClusterView, Collection, Replica, ReplicaState, ServiceView, Shard,
+};
 use planner::repair::report::ClusterReport;
 use planner::time::Utc;
 
@@ -53,17 +55,17 @@ fn text(status: &Status) -> String {
 
 /// The status of a controller with `shards` shards. Each has three replicas, one of which is Dead.
 pub(crate) fn controller(shards: u32) -> Status {
-    let copy = |state: &str| Copy {
-        state: CopyState::parse(state),
+    let replica = |state: &str| Replica {
+        state: ReplicaState::parse(state),
         bytes: None,
-        unwell: Duration::ZERO,
-        lacks: None,
+        inactive_for: Duration::ZERO,
+        missing_data: None,
     };
     let states = [(1, "Active"), (2, "Active"), (3, "Dead")];
-    let copies = states.map(|(peer, state)| (PeerId(peer), copy(state)));
+    let replicas = states.map(|(peer, state)| (PeerId(peer), replica(state)));
     let shard = Shard {
         key: None,
-        copies: copies.into(),
+        replicas: replicas.into(),
     };
     let collection = Collection {
         factor: 3,
@@ -71,10 +73,10 @@ pub(crate) fn controller(shards: u32) -> Status {
         shards: (0..shards).map(|id| (ShardId(id), shard.clone())).collect(),
         transfers: Vec::new(),
     };
-    let peer = crate::runtime::cluster::ourselves(&"t".into(), Some("a"), "", Default::default());
+    let peer = crate::runtime::cluster::local_peer(&"t".into(), Some("a"), "", Default::default());
     let name = CollectionName("a \"name\"".to_owned());
     let view = ClusterView {
-        us: PeerId(1),
+        local_peer: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
         wanted_tasks: Some(3),
@@ -87,10 +89,10 @@ pub(crate) fn controller(shards: u32) -> Status {
     let mut status = board().status;
     status.peer_id = Some(PeerId(1));
     let mut others = view.peers.clone();
-    others.remove(&view.us);
+    others.remove(&view.local_peer);
     status.seen.peers = Some(Arc::new(others));
-    status.controller.look(Some(Arc::new(Cluster {
-        copies: count_copies::count(&view),
+    status.controller.record_view(Some(Arc::new(Cluster {
+        replicas: count_copies::count(&view),
         report: ClusterReport {
             collections_read: true,
             shards: shards as usize,

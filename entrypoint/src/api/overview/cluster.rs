@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::cluster_view::{Collection, CopyState, Shard};
+use planner::repair::cluster_view::{Collection, ReplicaState, Shard};
 use serde_json::{Value, json};
 
 use crate::runtime::status::Cluster;
@@ -31,13 +31,13 @@ pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
         "paused": view.paused.as_ref().map(|pause| {
             json!({ "owner": pause.owner, "reason": pause.reason })
         }),
-        "copies": { "wanted": seen.copies.wanted, "active": seen.copies.active },
+        "copies": { "wanted": seen.replicas.wanted, "active": seen.replicas.active },
         "shards": {
             "all": report.shards,
-            "incomplete": seen.copies.short,
+            "incomplete": seen.replicas.short,
             "one_copy": report.single,
             "zone_short": report.crowded,
-            "unavailable": report.dark.len(),
+            "unavailable": report.unavailable.len(),
             "lost": report.broken.len(),
         },
         "collections": collections,
@@ -73,13 +73,13 @@ fn collection(seen: &Cluster, name: &str, collection: &Collection, nodes: &Index
 
 /// Encodes each replica as `[node]`, or `[node, state]` if it is not Active. `node` is null for a removed peer.
 fn replicas(shard: &Shard, nodes: &Index) -> Vec<Value> {
-    let copy = |(peer, copy): (&PeerId, &planner::repair::cluster_view::Copy)| {
+    let replica = |(peer, replica): (&PeerId, &planner::repair::cluster_view::Replica)| {
         let node = nodes.get(peer);
-        match (&copy.state, &copy.lacks) {
-            (CopyState::Active, None) => json!([node]),
-            (CopyState::Active, Some(_)) => json!([node, "lacks writes"]),
-            (CopyState::Other(state), _) => json!([node, state]),
+        match (&replica.state, &replica.missing_data) {
+            (ReplicaState::Active, None) => json!([node]),
+            (ReplicaState::Active, Some(_)) => json!([node, "lacks writes"]),
+            (ReplicaState::Other(state), _) => json!([node, state]),
         }
     };
-    shard.copies.iter().map(copy).collect()
+    shard.replicas.iter().map(replica).collect()
 }

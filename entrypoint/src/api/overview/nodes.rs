@@ -80,7 +80,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
         .controller
         .cluster
         .iter()
-        .flat_map(|seen| &seen.view.service.outside);
+        .flat_map(|seen| &seen.view.service.waiting_tasks);
     let outside = outside.map(|(task, other)| Node {
         task: Some(task.clone()),
         peer: None,

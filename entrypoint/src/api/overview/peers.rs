@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::platform::discovery::host_of;
 use crate::runtime::leader::{LeaderJob, Next};
-use crate::runtime::status::{Board, Status};
+use crate::runtime::status::{SharedStatus, Status};
 use crate::store::records::StoreRecords;
 use crate::store::{Key, StoreHandle, Write};
 
@@ -100,13 +100,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct PeersFile {
     store: StoreHandle,
-    board: watch::Receiver<Board>,
+    board: watch::Receiver<SharedStatus>,
     ports: Ports,
     written: Option<Peers>,
 }
 
 impl PeersFile {
-    pub(crate) fn new(store: StoreHandle, board: watch::Receiver<Board>, ports: Ports) -> Self {
+    pub(crate) fn new(
+        store: StoreHandle,
+        board: watch::Receiver<SharedStatus>,
+        ports: Ports,
+    ) -> Self {
         Self {
             store,
             board,

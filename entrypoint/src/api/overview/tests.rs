@@ -91,8 +91,8 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
         write(&store, &task, &ours, &all).await.is_err(),
         "the store has no identity yet"
     );
-    let mut ledger = StoreRecords::new(store.clone(), task.clone());
-    ledger
+    let mut store_records = StoreRecords::new(store.clone(), task.clone());
+    store_records
         .identify("vectors", None, ours.clone())
         .await
         .unwrap();

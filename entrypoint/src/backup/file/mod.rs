@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::reader::FileReader;
 pub(super) use self::reader::Opener;
-pub(crate) use self::target::Kept;
+pub(crate) use self::target::StoredShard;
 pub(super) use self::target::Target;
 use self::work::{Message, Work};
 use super::FileError;
@@ -30,7 +30,7 @@ const PIECES: usize = 4;
 /// A file being written. Dropping it before [`FileWriter::finish`] aborts the write, and nothing becomes visible.
 #[derive(Debug)]
 pub struct FileWriter {
-    job: Job<Result<Kept, FileError>>,
+    job: Job<Result<StoredShard, FileError>>,
     /// `None` once the write is aborted. Closing the channel tells the thread to stop.
     pieces: Option<mpsc::Sender<Message>>,
     known: Option<KnownFiles>,
@@ -110,7 +110,7 @@ impl FileWriter {
     /// # Errors
     /// As [`FileWriter::push`], plus [`FileError::Differs`], after which the file is visible. It may also be visible
     /// after an indeterminate error, or become visible later after [`FileError::Hangs`].
-    pub async fn finish(mut self) -> Result<Kept, FileError> {
+    pub async fn finish(mut self) -> Result<StoredShard, FileError> {
         let pieces = self.take()?;
         self.send(&pieces, Message::Finish).await?;
         // `pieces` must outlive this call, because closing it tells the thread to abort.
@@ -137,7 +137,7 @@ impl FileWriter {
         self.answer().await.err().unwrap_or_else(|| self.over())
     }
 
-    async fn answer(&mut self) -> Result<Kept, FileError> {
+    async fn answer(&mut self) -> Result<StoredShard, FileError> {
         let Job { progress, answer } = &mut self.job;
         progress
             .watch(answer)

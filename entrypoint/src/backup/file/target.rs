@@ -19,7 +19,7 @@ pub(in crate::backup) enum Target {
 
 /// The result of storing a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredShard {
     /// The size of the shard's full snapshot.
     pub size: u64,
     /// The snapshot's hash, if it is stored as a plain file.
@@ -72,9 +72,9 @@ impl Writing {
         }
     }
 
-    pub(super) fn finish(self) -> Result<Kept, StoreError> {
+    pub(super) fn finish(self) -> Result<StoredShard, StoreError> {
         match self {
-            Self::File(writer) => writer.finish().map(|stored| Kept {
+            Self::File(writer) => writer.finish().map(|stored| StoredShard {
                 size: stored.size,
                 sha256: Some(stored.sha256),
                 tree: None,
@@ -83,7 +83,7 @@ impl Writing {
             }),
             Self::Repository(restic, folder, shard) => {
                 let read = shard.read();
-                restic.finish(folder, *shard).map(|written| Kept {
+                restic.finish(folder, *shard).map(|written| StoredShard {
                     size: written.size,
                     sha256: None,
                     tree: Some(written.tree),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 
-use super::target::{Kept, Target, Writing};
+use super::target::{StoredShard, Target, Writing};
 use crate::backup::FileError;
 use crate::backup::archive::{Refusal, Verifier};
 use crate::store::blocking::Progress;
@@ -29,7 +29,7 @@ impl Work<'_> {
         &self,
         mut inbox: mpsc::Receiver<Message>,
         begun: oneshot::Sender<Option<KnownFiles>>,
-    ) -> Result<Kept, FileError> {
+    ) -> Result<StoredShard, FileError> {
         let mut writer = self.target.begin(self.key)?;
         self.progress.rest();
         // If the caller is gone, the inbox is closed too, which aborts the write below.

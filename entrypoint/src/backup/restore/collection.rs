@@ -22,7 +22,7 @@ use super::outcome::{StepError, StepResult, creation_error, qdrant_error, transi
 use super::progress::Phase;
 use crate::backup::describe_collection::api_key;
 use crate::log::chain;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// How long placement may make no progress, and how long loaded replicas may take to be Active with equal counts.
 pub(super) const SETTLE: Duration = Duration::from_secs(180);
@@ -215,7 +215,7 @@ impl CollectionRestore<'_> {
         let _exempt = RepairExemption::new(&self.context.board, name);
         for step in &order {
             self.ensure_ours(uuid).await?;
-            let (key, shards, copies) = match step {
+            let (key, shards, replicas) = match step {
                 KeyStep::Create(key, shards) => {
                     let own = description.keys.iter().filter(|(_, of)| *of == key);
                     (
@@ -236,7 +236,7 @@ impl CollectionRestore<'_> {
                 }
             };
             let made = client
-                .create_shard_key_with_copies(&name.0, &api_key(key), shards, copies, APPLY_SECS)
+                .create_shard_key_with_copies(&name.0, &api_key(key), shards, replicas, APPLY_SECS)
                 .await;
             made.map_err(|error| creation_error(name, &error))?;
         }
@@ -266,7 +266,7 @@ impl CollectionRestore<'_> {
                 if now != placement {
                     (placement, last_move) = (now, observed_at);
                 }
-                Ok(everything::copies_are_placed(&view, name, entry)?)
+                Ok(everything::replicas_are_placed(&view, name, entry)?)
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let why = match holders {
@@ -299,16 +299,16 @@ impl CollectionRestore<'_> {
             collections.filter_map(|source| view.collections.known()?.get(source.name)?.known());
         let shards = collections.flat_map(|collection| &collection.shards);
         shards
-            .flat_map(|(id, shard)| shard.copies.keys().map(|peer| (*id, *peer)))
+            .flat_map(|(id, shard)| shard.replicas.keys().map(|peer| (*id, *peer)))
             .collect()
     }
 }
 
 /// Repair ignores the collection for as long as this guard lives.
-struct RepairExemption<'a>(&'a channel::Sender<Board>, &'a CollectionName);
+struct RepairExemption<'a>(&'a channel::Sender<SharedStatus>, &'a CollectionName);
 
 impl<'a> RepairExemption<'a> {
-    fn new(board: &'a channel::Sender<Board>, name: &'a CollectionName) -> Self {
+    fn new(board: &'a channel::Sender<SharedStatus>, name: &'a CollectionName) -> Self {
         board.send_if_modified(|board| board.status.restore.filling.insert(name.clone()));
         Self(board, name)
     }

@@ -25,7 +25,7 @@ use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
 use crate::qdrant::probe_commit;
 use crate::runtime::leader::Leadership;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// Qdrant serves one telemetry request at a time, and its metrics endpoint can block the queue for up to a minute
 /// while a replica is being loaded (src/actix/api/service_api.rs).
@@ -39,7 +39,7 @@ pub(super) struct RestoreContext {
     pub(super) sources: RestoreSources,
     /// The job for which `backup_store` is another cluster's.
     pub(super) other_store_job: Option<Token>,
-    pub(super) board: channel::Sender<Board>,
+    pub(super) board: channel::Sender<SharedStatus>,
     pub(super) leadership: Leadership,
     /// The control port, on which every task serves backup files.
     pub(super) port: u16,

@@ -272,7 +272,7 @@ impl Restore<'_, RestoreProgress> {
     /// Marks cluster formation as complete once all tasks that ECS wants have joined. Otherwise a service that was
     /// scaled in before the total loss would wait forever for its former size.
     async fn complete_formation(&self, view: &ClusterView) -> StepResult<()> {
-        if !everything::is_all_there_will_be(view) {
+        if !everything::has_all_desired_tasks(view) {
             return Ok(());
         }
         let client = &self.context.client;

@@ -53,7 +53,7 @@ use crate::platform::discovery::Prober;
 use crate::qdrant::metadata;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// The delay before a retry, and the polling interval while no restore is running.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -89,7 +89,7 @@ impl Restorer {
         client: Client,
         prober: Prober,
         sources: RestoreSources,
-        board: channel::Sender<Board>,
+        board: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -105,7 +105,7 @@ impl Restorer {
                 prober,
                 unusable: Default::default(),
             },
-            mode: config.heal,
+            mode: config.repair_mode,
             wait_log: AnnouncedWait::default(),
             stalled: Instant::now(),
             job_running: false,

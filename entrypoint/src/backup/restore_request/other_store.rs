@@ -5,27 +5,27 @@ use planner::backup::restore::request::ExistingCollections;
 use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
 
-use super::{Ask, Here, NotTaken, Restoring};
+use super::{Ask, LocalView, RequestError, RestoreRequests};
 use crate::backup::other_store::OtherStore;
 
 const CHECK_NAMES: &str = "check --collection and --backup against the other cluster";
 
-impl Restoring {
+impl RestoreRequests {
     /// The backup to restore from the store at `url`, and the job's `source`.
     pub(super) async fn manifest_in_other_store(
         &self,
         url: &str,
         ask: &Ask,
-        here: &Here,
-    ) -> Result<(BackupManifest, Option<SourceStore>), NotTaken> {
+        here: &LocalView,
+    ) -> Result<(BackupManifest, Option<SourceStore>), RequestError> {
         let store = self.sources.open(url)?;
         let at = |why: String| located(store.backups.describe(), &why);
         match self.choose(&store, ask, here).await {
             Ok((manifest, source)) => Ok((manifest, Some(source))),
-            Err(NotTaken::Bad(why)) => Err(NotTaken::Bad(at(why))),
-            Err(NotTaken::NotFound(why)) => Err(NotTaken::NotFound(at(why))),
-            Err(NotTaken::InTheWay(why)) => Err(NotTaken::InTheWay(at(why))),
-            Err(NotTaken::Unread(why)) => Err(NotTaken::Unread(at(why))),
+            Err(RequestError::Invalid(why)) => Err(RequestError::Invalid(at(why))),
+            Err(RequestError::NotFound(why)) => Err(RequestError::NotFound(at(why))),
+            Err(RequestError::Conflict(why)) => Err(RequestError::Conflict(at(why))),
+            Err(RequestError::Unread(why)) => Err(RequestError::Unread(at(why))),
             Err(other) => Err(other),
         }
     }
@@ -34,23 +34,23 @@ impl Restoring {
         &self,
         store: &OtherStore,
         ask: &Ask,
-        here: &Here,
-    ) -> Result<(BackupManifest, SourceStore), NotTaken> {
+        here: &LocalView,
+    ) -> Result<(BackupManifest, SourceStore), RequestError> {
         ensure_supported(here.outdated_member.as_ref())?;
         let source = store.identify().await?;
         let reader = Self {
             backup_store: store.backups.clone(),
             ..self.clone()
         };
-        let there = Here {
+        let there = LocalView {
             store: Some(source.cluster.clone()),
             ..here.clone()
         };
         // This cluster's aliases say nothing about the collections of another cluster.
         let no_aliases = ExistingCollections::default();
-        let not_found = |why| NotTaken::NotFound(format!("{why}; {CHECK_NAMES}"));
+        let not_found = |why| RequestError::NotFound(format!("{why}; {CHECK_NAMES}"));
         let chosen = match reader.manifest(ask, &there, &no_aliases).await {
-            Err(NotTaken::NotFound(why)) => return Err(not_found(why)),
+            Err(RequestError::NotFound(why)) => return Err(not_found(why)),
             other => other?,
         };
         let backup = chosen.backup;

@@ -40,7 +40,7 @@ use crate::events;
 use crate::log::chain;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::{self, BackupStatus, BackupSummary, Board};
+use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedStatus};
 
 /// The bounds of the interval at which the scheduler checks the clock or a running backup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,7 +78,7 @@ pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
     backup_store: BackupStore,
-    board: channel::Sender<Board>,
+    board: channel::Sender<SharedStatus>,
     leadership: Leadership,
     /// `None` until the system time is valid.
     state: Option<SchedulerState>,
@@ -130,7 +130,7 @@ impl BackupScheduler {
         settings: Settings,
         client: Client,
         backup_store: BackupStore,
-        board: channel::Sender<Board>,
+        board: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         let missed = board.borrow().status.backups.missed;
@@ -390,7 +390,7 @@ impl BackupScheduler {
             .await?;
         let reading = restore_request::reading(&self.client).await;
         if let Ok(Some(backup)) = reading {
-            catalog.lend(backup);
+            catalog.mark_in_use(backup);
         }
         // If the restore record is unreadable, for example from a newer version, any backup may be in use.
         if !paused && reading.is_ok() {
@@ -401,7 +401,7 @@ impl BackupScheduler {
                 .await;
             let every = self.settings.kept.interval;
             let near = |waited| is_backup_near(every, now, requested, waited);
-            let pruned = self.repository_pruning.look(catalog.seen(), near).await;
+            let pruned = self.repository_pruning.poll(catalog.seen(), near).await;
             problems.extend(pruned.err().map(|error| format!("{error:#}")));
             for why in problems {
                 tracing::warn!(event = events::BACKUP_KEPT, "{why}");

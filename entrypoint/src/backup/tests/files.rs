@@ -27,7 +27,7 @@ pub(super) async fn begin(backup_store: &BackupStore, shard: u32) -> Result<File
         .await
 }
 
-fn as_file(kept: crate::backup::file::Kept) -> Stored {
+fn as_file(kept: crate::backup::file::StoredShard) -> Stored {
     Stored {
         size: kept.size,
         sha256: kept.sha256.unwrap(),
@@ -180,7 +180,7 @@ async fn existing_file_is_not_overwritten() {
     let bytes = small(0);
     write(&bench.backup_store, 0, &bytes).await.unwrap();
     let error = begin(&bench.other(), 0).await.unwrap_err();
-    let FileError::AlreadyThere { path } = &error else {
+    let FileError::AlreadyExists { path } = &error else {
         panic!("{error:?}");
     };
     assert!(path.ends_with(&name(0)), "{path}");
@@ -190,7 +190,10 @@ async fn existing_file_is_not_overwritten() {
     let theirs = small(1);
     write(&bench.other(), 1, &theirs).await.unwrap();
     let error = late.finish().await.unwrap_err();
-    assert!(matches!(error, FileError::AlreadyThere { .. }), "{error:?}");
+    assert!(
+        matches!(error, FileError::AlreadyExists { .. }),
+        "{error:?}"
+    );
     let stored_file = fs::read(bench.dir.path().join(name(1))).unwrap();
     assert!(stored_file == theirs, "other bytes");
     assert_eq!(bench.files(), [".reserve".to_owned(), name(0), name(1)]);

@@ -15,7 +15,7 @@ use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, bench};
 use crate::backup::FileError;
 use crate::backup::archive::verify;
-use crate::backup::file::{FileWriter, Kept};
+use crate::backup::file::{FileWriter, StoredShard};
 use crate::log::chain;
 
 const SEGMENT: &str = "00000000-0000-4000-8000-000000000001";
@@ -80,7 +80,7 @@ impl Shard {
     }
 
     /// Backs up the shard, and checks that another task can read a full snapshot of it.
-    async fn back_up(&self, bench: &Bench) -> Kept {
+    async fn back_up(&self, bench: &Bench) -> StoredShard {
         let file = self.begin(bench).await;
         let entries = self.entries(file.known().unwrap());
         let kept = send(file, entries).await.unwrap();
@@ -103,7 +103,10 @@ impl Shard {
     }
 }
 
-async fn send(mut file: FileWriter, entries: Vec<(String, Vec<u8>)>) -> Result<Kept, FileError> {
+async fn send(
+    mut file: FileWriter,
+    entries: Vec<(String, Vec<u8>)>,
+) -> Result<StoredShard, FileError> {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, content) in entries {
         let mut header = tar::Header::new_gnu();

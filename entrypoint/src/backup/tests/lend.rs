@@ -24,12 +24,12 @@ use crate::api::control_port;
 use crate::api::control_port::tests::{board, config, watching};
 use crate::backup::request::BackupRequests;
 use crate::backup::restore::loader::ReplicaLoader;
-use crate::backup::restore_request::Restoring;
+use crate::backup::restore_request::RestoreRequests;
 use crate::backup::serve_file::{self, FileServer};
 use crate::backup::{BackupStore, RestoreSources};
 use crate::config::Secret;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use crate::store::testing::{Fault, Gate};
 use crate::store::{DirectoryStore, Op};
 
@@ -39,7 +39,7 @@ const LARGE: usize = 32 << 20;
 
 struct Port {
     at: SocketAddr,
-    _board: watch::Sender<Board>,
+    _board: watch::Sender<SharedStatus>,
 }
 
 impl Port {
@@ -60,14 +60,14 @@ impl Port {
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let sources = RestoreSources::new(&config(&[]), backup_store);
-        let restoring = Restoring::new(&config(&[]), qdrant.clone(), sources.clone());
+        let restoring = RestoreRequests::new(&config(&[]), qdrant.clone(), sources.clone());
         let backups = control_port::BackupHandles {
             file_server,
             loader: ReplicaLoader::new(qdrant.clone(), 0, None),
-            asking,
-            restoring,
+            backup_requests: asking,
+            restore_requests: restoring,
             sources,
-            watching: watching(&qdrant),
+            monitoring: watching(&qdrant),
         };
         tokio::spawn(control_port::serve(
             listener,

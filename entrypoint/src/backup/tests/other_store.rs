@@ -18,7 +18,9 @@ use super::sample::{self, PEER, SET, backup};
 use super::{Bench, LONG, bench};
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
-use crate::backup::restore_request::{Ask, Here, NotTaken, Restoring, Taken, is_running, reading};
+use crate::backup::restore_request::{
+    Ask, LocalView, RequestError, RestoreRequests, Taken, is_running, reading,
+};
 use crate::backup::{BackupStore, OPEN, RestoreSources, serve_file, serve_other_store};
 use crate::store::DirectoryStore;
 
@@ -59,7 +61,7 @@ struct Staging {
     qdrant: Client,
     keys: Keys,
     sources: RestoreSources,
-    restoring: Restoring,
+    restoring: RestoreRequests,
 }
 
 impl Staging {
@@ -67,7 +69,7 @@ impl Staging {
         let own = store_with(&small(10), OPEN).await;
         let (config, (qdrant, keys)) = (config(env), qdrant().await);
         let sources = RestoreSources::new(&config, own.backup_store.clone());
-        let restoring = Restoring::new(&config, qdrant.clone(), sources.clone());
+        let restoring = RestoreRequests::new(&config, qdrant.clone(), sources.clone());
         Self {
             own,
             qdrant,
@@ -77,8 +79,8 @@ impl Staging {
         }
     }
 
-    async fn dry_run(&self, ask: Ask) -> Result<RestoreJob, NotTaken> {
-        let here = Here {
+    async fn dry_run(&self, ask: Ask) -> Result<RestoreJob, RequestError> {
+        let here = LocalView {
             store: Some("store".into()),
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,

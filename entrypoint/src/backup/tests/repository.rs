@@ -15,7 +15,7 @@ use crate::backup::BackupStore;
 use crate::backup::FileError;
 use crate::backup::archive::tests::small;
 use crate::backup::cluster_settings::ClusterSettings;
-use crate::backup::file::Kept;
+use crate::backup::file::StoredShard;
 use crate::config::Config;
 use crate::log::chain;
 use crate::store::testing::Fault;
@@ -23,7 +23,10 @@ use crate::store::{DirectoryStore, Op};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
-pub(super) async fn take(backup_store: &BackupStore, bytes: &[u8]) -> Result<Kept, FileError> {
+pub(super) async fn take(
+    backup_store: &BackupStore,
+    bytes: &[u8],
+) -> Result<StoredShard, FileError> {
     let file = backup_store.file(backup(SET), INDEX, ShardId(0), PEER, Some("nowhere".into()));
     let mut file = file.await?;
     file.push(Bytes::copy_from_slice(bytes)).await?;
@@ -31,7 +34,7 @@ pub(super) async fn take(backup_store: &BackupStore, bytes: &[u8]) -> Result<Kep
 }
 
 /// The sample manifest, changed to refer to this uploaded shard.
-pub(super) fn manifest(kept: &Kept) -> BackupManifest {
+pub(super) fn manifest(kept: &StoredShard) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.format = REPOSITORY_FORMAT;
     let file = &mut manifest.collections[0].files[0];

@@ -52,7 +52,10 @@ async fn backup_round_trips_through_s3() {
         (bytes.len() as u64, sha256(&bytes))
     );
     let error = begin(&backup_store, 0).await.unwrap_err();
-    assert!(matches!(error, FileError::AlreadyThere { .. }), "{error:?}");
+    assert!(
+        matches!(error, FileError::AlreadyExists { .. }),
+        "{error:?}"
+    );
     let error = write(&backup_store, 1, &bytes[..bytes.len() - 512])
         .await
         .unwrap_err();

@@ -10,7 +10,7 @@ use tokio::sync::watch as channel;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, cluster_view};
 use crate::qdrant::metadata;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// A backup whose test restore disaster recovery is waiting for.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Awaited {
 pub(super) async fn awaited(
     client: &Client,
     backup_store: &BackupStore,
-    board: &channel::Sender<Board>,
+    board: &channel::Sender<SharedStatus>,
 ) -> Result<Option<Awaited>> {
     let (store, generation) = cluster_view::place(board)?;
     let record = ours(metadata::RESTORE.read(client).await?, &generation)?;

@@ -43,7 +43,7 @@ use crate::config::{Config, Period};
 use crate::events;
 use crate::log::chain;
 use crate::runtime::leader::{self, Leadership};
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// Owns the verification scheduler and worker. Dropping it stops both.
 pub(crate) struct Verification {
@@ -59,7 +59,7 @@ pub(crate) struct Parts {
     /// This task's ID.
     pub task: TaskId,
     /// The status that this task publishes.
-    pub board: channel::Sender<Board>,
+    pub board: channel::Sender<SharedStatus>,
     /// The running backup, if any. Verification reads pause while there is one.
     pub calls: channel::Receiver<Option<BackupCall>>,
 }
@@ -86,7 +86,7 @@ pub(crate) fn start(
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
     let pace = VerificationPace::of(between);
     let (mode, client, store, board) = (
-        config.heal,
+        config.repair_mode,
         parts.client.clone(),
         parts.backup_store.clone(),
         parts.board.clone(),

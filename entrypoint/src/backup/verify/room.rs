@@ -32,7 +32,7 @@ pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
     samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         samples.tick().await;
-        let used = Process::look(pid.into()).and_then(|process| process.anonymous);
+        let used = Process::observe(pid.into()).and_then(|process| process.anonymous);
         let used = used.context("the scratch Qdrant has exited, or its memory cannot be read")?;
         if used > limit {
             return Ok(());

@@ -30,7 +30,7 @@ use crate::config::RepairMode;
 use crate::events;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::{Board, VerificationStatus};
+use crate::runtime::status::{SharedStatus, VerificationStatus};
 
 /// The bounds of the interval at which a verification's progress is polled.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub(crate) struct VerificationScheduler {
     mode: RepairMode,
     client: Client,
     backup_store: BackupStore,
-    board: channel::Sender<Board>,
+    board: channel::Sender<SharedStatus>,
     leadership: Leadership,
     backups: BackupCatalog,
     /// The verifications that ended without a result, and when.
@@ -96,7 +96,7 @@ impl VerificationScheduler {
         mode: RepairMode,
         client: Client,
         backup_store: BackupStore,
-        board: channel::Sender<Board>,
+        board: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {

@@ -29,7 +29,7 @@ use crate::backup::worker::BackupCall;
 use crate::backup::{BackupStore, now};
 use crate::events;
 use crate::log::chain;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 use crate::store::Created;
 
 /// The interval at which free disk and memory are measured.
@@ -45,7 +45,7 @@ pub(crate) struct Verifier {
     /// The client for the local Qdrant.
     client: Client,
     task: TaskId,
-    board: channel::Sender<Board>,
+    board: channel::Sender<SharedStatus>,
     /// The running backup, if any.
     calls: channel::Receiver<Option<BackupCall>>,
     scratch_folder: ScratchFolder,

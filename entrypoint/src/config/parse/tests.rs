@@ -18,10 +18,10 @@ fn numbers_and_ports() {
     reads("6", 6_u32);
     reads("6.0", 6_u32);
     refuses::<u32>(&["", "0", "-1", "+1", "1.5", "6.", ".0", "six", "4294967296"]);
-    reads("off", Copies::Off);
-    reads("Off", Copies::Off);
-    reads("2", Copies::Wanted(2));
-    refuses::<Copies>(&["", "0", "none"]);
+    reads("off", MinReplicationFactor::Off);
+    reads("Off", MinReplicationFactor::Off);
+    reads("2", MinReplicationFactor::Wanted(2));
+    refuses::<MinReplicationFactor>(&["", "0", "none"]);
     reads("off", Period::Off);
     reads("90s", Period::Every(Duration::from_secs(90)));
     refuses::<Period>(&["", "0s", "999ms", "on", "25h"]);

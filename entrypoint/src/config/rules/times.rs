@@ -22,7 +22,7 @@ pub(super) static RULES: &[Rule] = &[
             for (var, duration) in [
                 (&vars::DNS_TIMEOUT, config.dns_timeout),
                 (&vars::STORE_TIMEOUT, config.store_timeout),
-                (&vars::ROUND, config.round),
+                (&vars::ROUND, config.reconcile_interval),
                 (&vars::HEARTBEAT, config.heartbeat),
                 (&vars::CLAIM_TIMEOUT, config.claim_timeout),
                 (&vars::LOSS_TIMEOUT, config.loss_timeout),
@@ -46,7 +46,7 @@ pub(super) static RULES: &[Rule] = &[
     Rule {
         uses: &[vars::ROUND.name, vars::HEARTBEAT.name],
         check: |config, findings| {
-            if config.round > config.heartbeat {
+            if config.reconcile_interval > config.heartbeat {
                 findings.reject(
                     &vars::ROUND,
                     config,

@@ -102,7 +102,7 @@ impl ProtectionKeeper {
     }
 
     /// Sets the desired protection state. The worker wakes up only if it changed.
-    pub(crate) fn wish(&self, wish: WantedProtection) {
+    pub(crate) fn set_desired(&self, wish: WantedProtection) {
         self.desired.send_if_modified(|old| {
             let new = Some(wish);
             std::mem::replace(old, new) != new

@@ -76,7 +76,7 @@ fn minutes(count: u64) -> Duration {
 async fn no_request_is_sent_until_there_is_data_to_protect() {
     let (keeper, script) = keep([]);
     sleep(minutes(60)).await;
-    keeper.wish(WantedProtection::Free(NoProtectionReason::Empty));
+    keeper.set_desired(WantedProtection::Free(NoProtectionReason::Empty));
     sleep(minutes(60)).await;
     assert!(script.asked().is_empty());
     assert_eq!(keeper.protection(), Protection::Off);
@@ -85,11 +85,11 @@ async fn no_request_is_sent_until_there_is_data_to_protect() {
 #[tokio::test(start_paused = true)]
 async fn protection_is_renewed_at_a_third_of_its_duration_and_released_once() {
     let (keeper, script) = keep([]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(minutes(61)).await;
     assert_eq!(keeper.protection(), Protection::Held);
     assert_eq!(script.asked(), [true; 19]);
-    keeper.wish(FREE);
+    keeper.set_desired(FREE);
     sleep(minutes(60)).await;
     assert_eq!(script.asked()[19..], [false]);
     assert_eq!(keeper.protection(), Protection::Off);
@@ -98,7 +98,7 @@ async fn protection_is_renewed_at_a_third_of_its_duration_and_released_once() {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
     let (keeper, script) = keep([refused("AccessDeniedException")]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
@@ -121,7 +121,7 @@ async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
 #[tokio::test(start_paused = true)]
 async fn confirmed_protection_lasts_until_it_expires_by_our_clock() {
     let (keeper, script) = keep([Ok(()), timed_out()]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(minutes(10) - MARGIN - Duration::from_secs(1)).await;
     assert!(script.asked().len() > 5, "renewal was retried");
     assert_eq!(
@@ -142,7 +142,7 @@ async fn three_consecutive_blocked_responses_mean_blocked() {
         refused("DEPLOYMENT_BLOCKED"),
     ];
     let (keeper, _) = keep(twice);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     // Blocked twice, then a timeout that resets the count, then blocked on every attempt.
     sleep(Duration::from_secs(2 + 4 + 1)).await;
     assert_eq!(keeper.protection(), Protection::Refused);
@@ -154,17 +154,17 @@ async fn three_consecutive_blocked_responses_mean_blocked() {
 #[tokio::test(start_paused = true)]
 async fn protection_is_released_even_if_the_response_was_lost() {
     let (keeper, script) = keep([timed_out()]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(Duration::from_secs(1)).await;
     script.then(Ok(()));
-    keeper.wish(FREE);
+    keeper.set_desired(FREE);
     sleep(BACKOFF).await;
     assert_eq!(script.asked(), [true, false]);
     // A refused request needs no release.
     let (keeper, script) = keep([refused("TASK_NOT_VALID")]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(Duration::from_secs(1)).await;
-    keeper.wish(FREE);
+    keeper.set_desired(FREE);
     sleep(minutes(60)).await;
     assert_eq!(script.asked(), [true]);
     assert_eq!(keeper.protection(), Protection::Off);
@@ -173,9 +173,9 @@ async fn protection_is_released_even_if_the_response_was_lost() {
 #[tokio::test(start_paused = true)]
 async fn release_retries_stop_once_protection_has_expired() {
     let (keeper, script) = keep([Ok(()), refused("ThrottlingException")]);
-    keeper.wish(PROTECT);
+    keeper.set_desired(PROTECT);
     sleep(Duration::from_secs(1)).await;
-    keeper.wish(FREE);
+    keeper.set_desired(FREE);
     sleep(minutes(5)).await;
     assert_eq!(
         keeper.protection(),

@@ -63,15 +63,15 @@ pub fn without_cluster_identity(probe: Probe) -> Seen {
             cluster_identity: None,
             orders: None,
         },
-        Probe::Refused { status } => Seen::Opaque(format!(
+        Probe::Refused { status } => Seen::Inconclusive(format!(
             "it rejects our API key with HTTP {status} (was the key changed?)"
         )),
-        Probe::Malformed(what) => Seen::Opaque(what),
-        Probe::OpenQdrant { port } => Seen::Opaque(format!(
+        Probe::Malformed(what) => Seen::Inconclusive(what),
+        Probe::OpenQdrant { port } => Seen::Inconclusive(format!(
             "Qdrant port {port} is open but the control port does not respond"
         )),
-        Probe::Unknown(why) => Seen::Unasked(format!("the probe failed locally: {why}")),
-        Probe::NoAnswer { .. } | Probe::Unrelated => Seen::Silent,
+        Probe::Unknown(why) => Seen::NotProbed(format!("the probe failed locally: {why}")),
+        Probe::NoAnswer { .. } | Probe::Unrelated => Seen::Unreachable,
     }
 }
 

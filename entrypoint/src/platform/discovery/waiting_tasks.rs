@@ -27,7 +27,7 @@ struct Inner {
 
 impl WaitingTasks {
     /// Records that the task at `address` is waiting for admission, and wakes the reconcile loop.
-    pub(crate) fn ask_port(&self, address: IpAddr) {
+    pub(crate) fn record(&self, address: IpAddr) {
         let now = Instant::now();
         let mut last_seen = self.last_seen();
         last_seen.retain(|_, at| now.duration_since(*at) < TTL);
@@ -68,7 +68,7 @@ mod tests {
         let waiting_tasks = WaitingTasks::default();
         assert!(waiting_tasks.waiting().is_empty());
         let address: IpAddr = "10.0.0.7".parse().unwrap();
-        waiting_tasks.ask_port(address);
+        waiting_tasks.record(address);
         waiting_tasks.next().await;
         assert_eq!(waiting_tasks.waiting(), [address]);
     }
@@ -77,7 +77,7 @@ mod tests {
     fn the_number_of_addresses_is_bounded() {
         let waiting_tasks = WaitingTasks::default();
         for n in 0..=255 {
-            waiting_tasks.ask_port(IpAddr::from([10, 0, 0, n]));
+            waiting_tasks.record(IpAddr::from([10, 0, 0, n]));
         }
         assert_eq!(waiting_tasks.waiting().len(), LIMIT);
     }

@@ -62,7 +62,7 @@ struct ConfState {
 }
 
 /// Reads the Raft state in the storage directory. Returns `None` if the file does not exist.
-pub(super) fn look(storage: &Path) -> Result<Option<Raft>, DiskError> {
+pub(super) fn observe(storage: &Path) -> Result<Option<Raft>, DiskError> {
     let path = storage.join(FILE);
     let Some(bytes) = read_if_exists(&path, LIMIT)? else {
         return Ok(None);
@@ -112,7 +112,7 @@ pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
 /// must go through consensus, so the file is left unchanged.
 pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError> {
     let path = storage.join(FILE);
-    let (Some(raft), Some(bytes)) = (look(storage)?, read_if_exists(&path, LIMIT)?) else {
+    let (Some(raft), Some(bytes)) = (observe(storage)?, read_if_exists(&path, LIMIT)?) else {
         return Ok(());
     };
     let mut all: Value =
@@ -203,7 +203,7 @@ mod tests {
         *expected.pointer_mut(TERM).unwrap() = (2u64 << 32).into();
         let now: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!(now, expected);
-        let raft = look(dir.path()).unwrap().unwrap();
+        let raft = observe(dir.path()).unwrap().unwrap();
         assert_eq!(
             (raft.term, raft.commit, raft.peer_id),
             (2 << 32, 9, PeerId(7))

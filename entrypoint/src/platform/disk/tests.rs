@@ -34,13 +34,13 @@ fn with_data() -> (tempfile::TempDir, Disk) {
 fn a_new_disk_is_empty() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Disk::open(dir.path().join("a/b")).unwrap();
-    assert_eq!(disk.look().unwrap(), View::EMPTY);
+    assert_eq!(disk.observe().unwrap(), View::EMPTY);
 }
 
 #[test]
 fn written_state_is_observed() {
     let (_dir, disk) = with_data();
-    let seen = disk.look().unwrap();
+    let seen = disk.observe().unwrap();
     assert_eq!(seen.label, Some(label()));
     assert!(seen.joined && seen.collections && !seen.quarantined);
     assert_eq!(seen.peer_id, Some(PeerId(11)));
@@ -51,17 +51,17 @@ fn written_state_is_observed() {
 #[test]
 fn a_members_damaged_raft_state_is_observed_with_its_peer_even_by_a_new_process() {
     let (_dir, disk) = with_data();
-    assert_eq!(disk.look().unwrap().raft_damage, None);
+    assert_eq!(disk.observe().unwrap().raft_damage, None);
     let file = disk.storage.join("raft_state.json");
     fs::write(&file, "").unwrap();
     let restarted = Disk::open(disk.storage.clone()).unwrap();
-    for seen in [disk.look().unwrap(), restarted.look().unwrap()] {
+    for seen in [disk.observe().unwrap(), restarted.observe().unwrap()] {
         assert!(seen.raft_damage.unwrap().contains("is corrupt"));
         assert_eq!(seen.peer_id, Some(PeerId(11)));
     }
     fs::remove_file(&file).unwrap();
     assert!(
-        disk.look()
+        disk.observe()
             .unwrap()
             .raft_damage
             .unwrap()
@@ -74,21 +74,21 @@ fn a_label_of_an_earlier_version_is_read() {
     let (_dir, disk) = with_data();
     let old = r#"{"format":1,"store_id":"s","generation":{"number":3,"token":"t"},"previous":null,"founder":7,"stage":"member"}"#;
     fs::write(disk.state_dir().join(LABEL), old).unwrap();
-    assert_eq!(disk.look().unwrap().label, Some(label()));
+    assert_eq!(disk.observe().unwrap().label, Some(label()));
 }
 
 #[test]
 fn a_discard_keeps_only_previously_quarantined_data() {
     let (_dir, disk) = with_data();
     disk.quarantine("000003-t").unwrap();
-    assert!(disk.look().unwrap().quarantined);
+    assert!(disk.observe().unwrap().quarantined);
     fs::write(
         disk.storage.join("raft_state.json"),
         r#"{"state":{"hard_state":{"term":0}},"this_peer_id":1}"#,
     )
     .unwrap();
     disk.discard().unwrap();
-    let seen = disk.look().unwrap();
+    let seen = disk.observe().unwrap();
     assert_eq!(
         (seen.label, seen.joined, seen.quarantined),
         (None, false, true)
@@ -129,7 +129,7 @@ fn an_interrupted_quarantine_is_finished() {
         disk.write(FREEING, b"y").unwrap();
         todo.iter().take(steps).for_each(|step| step());
         assert!(disk.finish().unwrap(), "after {steps} steps");
-        let seen = disk.look().unwrap();
+        let seen = disk.observe().unwrap();
         assert_eq!(
             (seen.label, seen.collections, seen.joined, seen.quarantined),
             (None, false, false, true),
@@ -159,7 +159,7 @@ fn an_interrupted_discard_is_finished() {
             fs::remove_file(disk.state_dir().join(LABEL)).unwrap();
         }
         assert!(disk.finish().unwrap());
-        assert_eq!(disk.look().unwrap(), View::EMPTY, "after {steps} steps");
+        assert_eq!(disk.observe().unwrap(), View::EMPTY, "after {steps} steps");
     }
 }
 
@@ -172,7 +172,7 @@ fn a_stale_marker_never_removes_collections() {
         assert!(error.contains("never removed"), "{error}");
     }
     assert!(disk.storage.join("collections/c/0").is_dir());
-    assert_eq!(disk.look().unwrap().label, Some(label()));
+    assert_eq!(disk.observe().unwrap().label, Some(label()));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn an_oversized_label_is_reported() {
     let (_dir, disk) = with_data();
     let path = disk.state_dir().join(LABEL);
     fs::write(&path, vec![b' '; 65 << 10]).unwrap();
-    let error = disk.look().unwrap_err().to_string();
+    let error = disk.observe().unwrap_err().to_string();
     assert!(error.contains("larger than 65536 bytes"), "{error}");
 }
 
@@ -217,7 +217,7 @@ fn an_oversized_label_is_reported() {
 fn a_corrupt_label_is_reported_and_nothing_is_touched() {
     let (_dir, disk) = with_data();
     fs::write(disk.state_dir().join(LABEL), "{\"format\":1").unwrap();
-    let error = disk.look().unwrap_err().to_string();
+    let error = disk.observe().unwrap_err().to_string();
     assert!(
         error.contains("stamp.json") && error.contains("repaired"),
         "{error}"
@@ -231,7 +231,7 @@ fn a_corrupt_label_is_reported_and_nothing_is_touched() {
         .unwrap(),
     )
     .unwrap();
-    let error = disk.look().unwrap_err().to_string();
+    let error = disk.observe().unwrap_err().to_string();
     assert!(error.contains("newer"), "{error}");
     assert!(disk.storage.join("collections/c/0").is_dir());
 }
@@ -240,16 +240,16 @@ fn a_corrupt_label_is_reported_and_nothing_is_touched() {
 async fn two_tasks_never_run_on_one_disk() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Disk::open(dir.path().to_owned()).unwrap();
-    let first = disk.hold("one", Duration::ZERO).await.unwrap();
-    let why = disk.hold("two", Duration::ZERO).await.unwrap_err();
+    let first = disk.lock("one", Duration::ZERO).await.unwrap();
+    let why = disk.lock("two", Duration::ZERO).await.unwrap_err();
     assert!(
         matches!(&why, DiskError::Shared { by, .. } if by == "one"),
         "{why}"
     );
     drop(first);
     // A child that another test has just forked shares the lock until it executes its program.
-    disk.hold("two", Duration::from_secs(30)).await.unwrap();
-    assert_eq!(disk.look().unwrap(), View::EMPTY);
+    disk.lock("two", Duration::from_secs(30)).await.unwrap();
+    assert_eq!(disk.observe().unwrap(), View::EMPTY);
 }
 
 #[test]

@@ -75,7 +75,7 @@ impl Disks {
     }
 
     /// Returns the usage of the file systems that respond in time.
-    pub(crate) async fn look(&mut self) -> BTreeMap<Place, Disk> {
+    pub(crate) async fn observe(&mut self) -> BTreeMap<Place, Disk> {
         let mut found = BTreeMap::new();
         for (place, path, pending) in &mut self.all {
             let running = pending.get_or_insert_with(|| {
@@ -120,7 +120,7 @@ mod tests {
         // A sample omits a disk that responds late, so retry until both are present.
         let both = async {
             loop {
-                match disks.look().await {
+                match disks.observe().await {
                     found if found.len() >= 2 => break found,
                     _ => tokio::task::yield_now().await,
                 }

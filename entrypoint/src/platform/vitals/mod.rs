@@ -91,9 +91,9 @@ impl Sampler {
         let vitals = Vitals {
             memory: self.cgroup.memory(),
             cpu: self.cgroup.cpu(),
-            disks: self.disks.look().await,
-            qdrant: pid.and_then(Process::look),
-            network: Network::look(),
+            disks: self.disks.observe().await,
+            qdrant: pid.and_then(Process::observe),
+            network: Network::observe(),
             oom_kills: self.kills.oom_kills(),
         };
         let alarms = self.alarms(&vitals, pid.and_then(process::mappings));

@@ -19,7 +19,7 @@ pub struct Process {
 
 impl Process {
     /// Reads the statistics of process `pid`. Returns `None` if it does not exist.
-    pub fn look(pid: u64) -> Option<Self> {
+    pub fn observe(pid: u64) -> Option<Self> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
         let open = fs::read_dir(format!("/proc/{pid}/fd")).ok();
@@ -66,7 +66,7 @@ pub struct Network {
 
 impl Network {
     /// Reads the current traffic counters.
-    pub fn look() -> Option<Self> {
+    pub fn observe() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/net/dev").ok()?)
     }
 
@@ -90,13 +90,13 @@ mod tests {
 
     #[test]
     fn an_existing_process_is_read_and_a_missing_one_is_none() {
-        let ours = Process::look(std::process::id().into()).unwrap();
+        let ours = Process::observe(std::process::id().into()).unwrap();
         assert!(
             ours.descriptors.unwrap() > 0 && ours.anonymous.unwrap() > 0,
             "{ours:?}"
         );
         assert!(ours.descriptors_limit.unwrap() >= ours.descriptors.unwrap());
-        assert_eq!(Process::look(u64::MAX), None);
+        assert_eq!(Process::observe(u64::MAX), None);
     }
 
     #[test]

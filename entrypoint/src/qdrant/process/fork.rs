@@ -23,7 +23,7 @@ pub(super) fn prepare(command: &mut Command, yields: bool) {
     let parent = Pid::this();
     let between = move || {
         if yields {
-            priority::lower(priority::LAST);
+            priority::lower(priority::LOWEST);
         }
         between_fork_and_exec(parent)
     };

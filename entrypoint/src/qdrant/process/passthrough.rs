@@ -182,7 +182,7 @@ async fn supervise(
         let exit = forward(&child, signals, &mut stopping).await;
         match recovery.decide(
             &exit,
-            recovery.look(Path::new("")),
+            recovery.check_init_file(Path::new("")),
             stopping,
             recovering.is_some(),
         ) {

@@ -63,7 +63,7 @@ impl Recovery {
 
     /// Checks for the init file. `cwd` is Qdrant's working directory.
     #[must_use]
-    pub fn look(&self, cwd: &Path) -> InitFile {
+    pub fn check_init_file(&self, cwd: &Path) -> InitFile {
         match std::fs::metadata(cwd.join(&self.init_file)) {
             Ok(file) if file.is_file() => InitFile::Present,
             Ok(_) => InitFile::Missing,
@@ -198,24 +198,24 @@ mod tests {
     fn the_init_file_is_a_regular_file_below_qdrants_directory() {
         let dir = tempfile::tempdir().unwrap();
         let r = allowed();
-        assert_eq!(r.look(dir.path()), InitFile::Missing);
+        assert_eq!(r.check_init_file(dir.path()), InitFile::Missing);
         std::fs::create_dir(dir.path().join(DEFAULT_INIT_FILE)).unwrap();
-        assert_eq!(r.look(dir.path()), InitFile::Missing);
+        assert_eq!(r.check_init_file(dir.path()), InitFile::Missing);
         let file = Recovery {
             init_file: "ready".into(),
             ..r
         };
         std::fs::write(dir.path().join("ready"), "").unwrap();
-        assert_eq!(file.look(dir.path()), InitFile::Present);
+        assert_eq!(file.check_init_file(dir.path()), InitFile::Present);
         let below_a_file = Recovery {
             init_file: "ready/x".into(),
             ..file.clone()
         };
-        assert_eq!(below_a_file.look(dir.path()), InitFile::Missing);
+        assert_eq!(below_a_file.check_init_file(dir.path()), InitFile::Missing);
         let endless = Recovery {
             init_file: "x".repeat(5000).into(),
             ..file
         };
-        assert_eq!(endless.look(dir.path()), InitFile::Unknown);
+        assert_eq!(endless.check_init_file(dir.path()), InitFile::Unknown);
     }
 }

@@ -4,10 +4,10 @@ use planner::names::ShardRef;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::missing_writes::IncompleteCopies;
 
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// The marks as of the controller's last iteration.
-pub(super) fn shown_marks(board: &Board, shard: &ShardRef) -> Option<IncompleteCopies> {
+pub(super) fn shown_marks(board: &SharedStatus, shard: &ShardRef) -> Option<IncompleteCopies> {
     Some(marks_of(
         &board.status.controller.cluster.as_ref()?.view,
         shard,
@@ -18,8 +18,8 @@ pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteCopies
     let replicas = view
         .shard(shard)
         .into_iter()
-        .flat_map(|shard| &shard.copies);
+        .flat_map(|shard| &shard.replicas);
     replicas
-        .filter_map(|(peer, replica)| Some((*peer, replica.lacks?)))
+        .filter_map(|(peer, replica)| Some((*peer, replica.missing_data?)))
         .collect()
 }

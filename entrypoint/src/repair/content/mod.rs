@@ -28,11 +28,11 @@ use super::Findings;
 use super::compare_copies::{FEW, SOON, UNHURRIED};
 use crate::config::RepairMode;
 use crate::platform::discovery::Prober;
-use crate::runtime::cluster::clocks::Clocks;
+use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
-use crate::runtime::status::{Board, Status};
+use crate::runtime::status::{SharedStatus, Status};
 
 /// The longest wait before a failed read is retried, or a new shard is noticed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -126,7 +126,7 @@ impl ContentVerifier {
             let replicated = collection
                 .shards
                 .iter()
-                .filter(|(_, shard)| shard.copies.len() > 1);
+                .filter(|(_, shard)| shard.replicas.len() > 1);
             replicated.map(|(id, _)| ShardRef {
                 collection: name.clone(),
                 shard: *id,
@@ -189,7 +189,7 @@ impl ContentVerifier {
     async fn fresh_view(&self) -> anyhow::Result<ClusterView> {
         let leadership = self.leadership.borrow().clone();
         let leadership = leadership.ok_or(observe_cluster::SurveyError::NotLeader)?;
-        let clocks = Clocks::default();
+        let clocks = Timers::default();
         let (mut view, _) =
             observe_cluster::survey(&self.client, &leadership, &clocks, Duration::ZERO).await?;
         Incomplete::read(&self.client).await?.mark(&mut view);
@@ -260,7 +260,7 @@ impl LeaderJob for ShardLoops {
 }
 
 /// The shard's replicas, if the controller is not paused and has nothing to repair.
-fn comparable(board: &Board, shard: &ShardRef) -> Option<Replicas> {
+fn comparable(board: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
     let cluster = board.status.controller.cluster.as_ref()?;
     let idle = board.status.controller.complete && cluster.view.paused.is_none();
     active_replicas(&cluster.view, shard).filter(|_| idle)
@@ -277,7 +277,7 @@ fn active_replicas(view: &ClusterView, shard: &ShardRef) -> Option<Replicas> {
     {
         return None;
     }
-    let replicas = view.shard(shard)?.copies.iter().map(|(peer, replica)| {
+    let replicas = view.shard(shard)?.replicas.iter().map(|(peer, replica)| {
         let uri = &view.peers.get(peer)?.uri;
         replica.is_active().then(|| (*peer, uri.clone()))
     });

@@ -20,7 +20,7 @@ use super::ranges::IdRange;
 use super::reader::Reader;
 use crate::events;
 use crate::qdrant::probe_commit;
-use crate::runtime::status::Board;
+use crate::runtime::status::SharedStatus;
 
 /// How many times one page is overwritten before the rewrite fails.
 const ATTEMPTS: u32 = 5;
@@ -60,7 +60,7 @@ pub(super) async fn replica(
 
 async fn wait_for_mark(reader: &Reader, target: PeerId, marked: bool) -> Result<()> {
     let mut board = reader.verifier.findings.board.subscribe();
-    let shown = |board: &Board| {
+    let shown = |board: &SharedStatus| {
         shown_marks(board, &reader.shard).is_some_and(|marks| marks.contains_key(&target) == marked)
     };
     let waited = tokio::time::timeout(MARK_TIMEOUT, board.wait_for(shown)).await;

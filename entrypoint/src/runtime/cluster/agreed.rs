@@ -11,7 +11,7 @@ pub(crate) type Collections = BTreeMap<CollectionName, Observed<Collection>>;
 
 /// The state that Raft has committed, as applied on the local node.
 #[derive(Clone, Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct CommittedState {
     pub collections: Observed<Collections>,
     /// The shards that are recorded as lost.
     pub losses: BTreeSet<ShardRef>,

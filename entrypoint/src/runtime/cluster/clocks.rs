@@ -15,33 +15,33 @@ type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
 
 /// The timers after one survey, that is, one read of the cluster's state. All start at zero.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Clocks {
-    unwell: BTreeMap<CopyKey, Duration>,
+pub(crate) struct Timers {
+    inactive_for: BTreeMap<CopyKey, Duration>,
     stalled: BTreeMap<TransferKey, (String, Duration)>,
     unlisted: BTreeMap<PeerId, Duration>,
     params: BTreeMap<CollectionName, CollectionParams>,
     /// The cached result of that survey.
-    pub still: UnchangedCluster,
+    pub cache: UnchangedCluster,
 }
 
 /// The timers during a survey that runs `step` after the previous one. Entries that the survey does not touch are
 /// dropped. A failed survey leaves the previous timers unchanged.
 #[derive(Debug)]
 pub(crate) struct Running<'a> {
-    before: &'a Clocks,
+    before: &'a Timers,
     step: Duration,
-    now: Clocks,
+    now: Timers,
     /// The collections whose parameters are cached from an earlier survey.
     pub remembered: BTreeSet<CollectionName>,
 }
 
-impl Clocks {
+impl Timers {
     /// Starts a survey, `step` after the previous one.
     pub(crate) fn run(&self, step: Duration) -> Running<'_> {
         Running {
             before: self,
             step,
-            now: Clocks::default(),
+            now: Timers::default(),
             remembered: BTreeSet::new(),
         }
     }
@@ -49,13 +49,13 @@ impl Clocks {
 
 impl Running<'_> {
     /// Returns how long this replica has been in a state other than Active.
-    pub(crate) fn unwell(&mut self, key: CopyKey, active: bool) -> Duration {
+    pub(crate) fn inactive_for(&mut self, key: CopyKey, active: bool) -> Duration {
         if active {
             return Duration::ZERO;
         }
-        let before = self.before.unwell.get(&key);
+        let before = self.before.inactive_for.get(&key);
         let lasted = before.map_or(Duration::ZERO, |before| before.saturating_add(self.step));
-        self.now.unwell.insert(key, lasted);
+        self.now.inactive_for.insert(key, lasted);
         lasted
     }
 
@@ -89,11 +89,11 @@ impl Running<'_> {
         now: Result<CollectionParams, E>,
     ) -> Result<CollectionParams, E> {
         let params = now.or_else(|error| self.remember(name).ok_or(error))?;
-        self.told(name, params);
+        self.record_params(name, params);
         Ok(params)
     }
 
-    pub(crate) fn told(&mut self, name: &CollectionName, params: CollectionParams) {
+    pub(crate) fn record_params(&mut self, name: &CollectionName, params: CollectionParams) {
         self.now.params.insert(name.clone(), params);
     }
 
@@ -112,15 +112,15 @@ impl Running<'_> {
     /// Advances the timers for a survey that was skipped because nothing has changed.
     pub(crate) fn go_on(&mut self) {
         self.now.clone_from(self.before);
-        let unwell = self.now.unwell.values_mut();
+        let inactive_for = self.now.inactive_for.values_mut();
         let stalled = self.now.stalled.values_mut().map(|(_, lasted)| lasted);
-        for lasted in unwell.chain(stalled) {
+        for lasted in inactive_for.chain(stalled) {
             *lasted = lasted.saturating_add(self.step);
         }
         self.now.unlisted.clear();
     }
 
-    pub(crate) fn end(self) -> Clocks {
+    pub(crate) fn end(self) -> Timers {
         self.now
     }
 }
@@ -149,10 +149,10 @@ mod tests {
 
     #[test]
     fn timers_advance_and_reset_on_change() {
-        let mut clocks = Clocks::default();
+        let mut clocks = Timers::default();
         for expected in 0..3 {
             let mut running = clocks.run(SECOND);
-            assert_eq!(running.unwell(copy(), false), SECOND * expected);
+            assert_eq!(running.inactive_for(copy(), false), SECOND * expected);
             let comment = format!("Transferring (5/9), started {expected}s ago");
             assert_eq!(
                 running.stalled(transfer(), Some(&comment)),
@@ -161,13 +161,16 @@ mod tests {
             clocks = running.end();
         }
         let mut running = clocks.run(SECOND);
-        assert_eq!(running.unwell(copy(), true), Duration::ZERO);
+        assert_eq!(running.inactive_for(copy(), true), Duration::ZERO);
         assert_eq!(
             running.stalled(transfer(), Some("Transferring (6/9), started 3s ago")),
             Duration::ZERO
         );
         clocks = running.end();
-        assert_eq!(clocks.run(SECOND).unwell(copy(), false), Duration::ZERO);
+        assert_eq!(
+            clocks.run(SECOND).inactive_for(copy(), false),
+            Duration::ZERO
+        );
     }
 
     #[test]
@@ -178,7 +181,7 @@ mod tests {
             replication_factor: 3,
             write_consistency_factor: 2,
         };
-        let mut clocks = Clocks::default();
+        let mut clocks = Timers::default();
         assert_eq!(clocks.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
         for response in [Ok(three), Err("hangs"), Err("hangs")] {
             let mut running = clocks.run(SECOND);
@@ -193,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_transfer_without_reported_progress_is_never_stalled() {
-        let mut clocks = Clocks::default();
+        let mut clocks = Timers::default();
         for comment in [None, Some("Recovering"), Some("in (some) words")] {
             for _ in 0..3 {
                 let mut running = clocks.run(SECOND);
@@ -205,11 +208,14 @@ mod tests {
 
     #[test]
     fn a_failed_survey_keeps_the_timers() {
-        let clocks = Clocks::default();
+        let clocks = Timers::default();
         let mut running = clocks.run(SECOND);
-        running.unwell(copy(), false);
+        running.inactive_for(copy(), false);
         let clocks = running.end();
         drop(clocks.run(SECOND));
-        assert_eq!(clocks.run(SECOND * 2).unwell(copy(), false), SECOND * 2);
+        assert_eq!(
+            clocks.run(SECOND * 2).inactive_for(copy(), false),
+            SECOND * 2
+        );
     }
 }

@@ -2,11 +2,11 @@
 //! replicas that belong on missing nodes.
 
 use planner::ids::PeerId;
-use planner::repair::cluster_view::{ClusterView, Copy, Shard};
+use planner::repair::cluster_view::{ClusterView, Replica, Shard};
 
 /// Replica totals over all shards that could be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Copies {
+pub struct ReplicaCounts {
     /// The desired number of replicas.
     pub wanted: usize,
     /// Active replicas on reachable nodes.
@@ -16,9 +16,9 @@ pub struct Copies {
 }
 
 /// The desired number of replicas for a shard is capped at the service's desired task count.
-pub(crate) fn count(view: &ClusterView) -> Copies {
+pub(crate) fn count(view: &ClusterView) -> ReplicaCounts {
     let tasks = view.wanted_tasks.unwrap_or(view.peers.len()).max(1);
-    let mut all = Copies::default();
+    let mut all = ReplicaCounts::default();
     for (_, collection) in view.known() {
         let factor = usize::try_from(collection.factor).unwrap_or(usize::MAX);
         let wanted = factor.min(tasks);
@@ -33,6 +33,6 @@ pub(crate) fn count(view: &ClusterView) -> Copies {
 }
 
 fn active(view: &ClusterView, shard: &Shard) -> usize {
-    let serves = |(peer, replica): &(&PeerId, &Copy)| replica.is_active() && view.alive(**peer);
-    shard.copies.iter().filter(serves).count()
+    let serves = |(peer, replica): &(&PeerId, &Replica)| replica.is_active() && view.alive(**peer);
+    shard.replicas.iter().filter(serves).count()
 }

@@ -7,8 +7,8 @@ use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Copy, CopyState};
-use planner::repair::missing_writes::{self, ComparedCopies, MissingData};
+use planner::repair::cluster_view::{ClusterView, Replica, ReplicaState};
+use planner::repair::missing_writes::{self, ComparedReplicas, MissingData};
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.incomplete")
 /// The replicas that are known to be missing data.
 #[derive(Debug, Default)]
 pub(crate) struct Incomplete {
-    copies: BTreeMap<ShardRef, missing_writes::IncompleteCopies>,
+    replicas: BTreeMap<ShardRef, missing_writes::IncompleteCopies>,
     recorded: Vec<Entry>,
     /// The transfers that this controller has started.
     pending: Vec<PendingReplica>,
@@ -31,7 +31,7 @@ struct PendingReplica {
     shard: ShardRef,
     to: PeerId,
     /// The data that the source is missing, and that the target will therefore miss too.
-    lacks: Option<MissingData>,
+    missing_data: Option<MissingData>,
 }
 
 /// The stored form of one incomplete replica.
@@ -50,34 +50,34 @@ impl Incomplete {
     /// The local Qdrant does not respond, or the stored value is invalid.
     pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = KEY.read_or_default(client).await?;
-        let mut copies: BTreeMap<_, missing_writes::IncompleteCopies> = BTreeMap::new();
+        let mut replicas: BTreeMap<_, missing_writes::IncompleteCopies> = BTreeMap::new();
         for entry in &recorded {
-            let copies = copies.entry(entry.shard.clone()).or_default();
-            copies.insert(entry.peer, entry.lacks);
+            let replicas = replicas.entry(entry.shard.clone()).or_default();
+            replicas.insert(entry.peer, entry.lacks);
         }
         Ok(Self {
-            copies,
+            replicas,
             recorded,
             pending: Vec::new(),
         })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.copies.is_empty()
+        self.replicas.is_empty()
     }
 
     /// Adds the findings of the replica comparison, and updates the list for transfers and removed replicas.
     pub(crate) fn observe(
         &mut self,
-        found: &BTreeMap<ShardRef, ComparedCopies>,
+        found: &BTreeMap<ShardRef, ComparedReplicas>,
         view: &ClusterView,
     ) {
         for (shard, found) in found {
-            let known = self.copies.entry(shard.clone()).or_default();
+            let known = self.replicas.entry(shard.clone()).or_default();
             *known = missing_writes::remember(known, found);
         }
         // Qdrant recovers a Dead replica from any Active one on its own, even from an incomplete one.
-        for (shard, copies) in &mut self.copies {
+        for (shard, copies) in &mut self.replicas {
             let current = view.collection(&shard.collection);
             let transfers = current.into_iter().flat_map(|current| &current.transfers);
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
@@ -86,21 +86,21 @@ impl Incomplete {
             // Such a transfer can finish between two observations. A replica recovered from one that was being
             // rewritten would help outvote the only replica that still has a client's write.
             if copies.values().any(|lack| *lack == MissingData::Unclear) {
-                let replicas = view.shard(shard).into_iter().flat_map(|it| &it.copies);
-                let dead = CopyState::parse("Dead");
+                let replicas = view.shard(shard).into_iter().flat_map(|it| &it.replicas);
+                let dead = ReplicaState::parse("Dead");
                 for (peer, _) in replicas.filter(|(_, replica)| replica.state == dead) {
                     copies.entry(*peer).or_insert(MissingData::Unclear);
                 }
             }
         }
         for completed in self.take_completed(view) {
-            let copies = self.copies.entry(completed.shard).or_default();
-            match completed.lacks {
+            let copies = self.replicas.entry(completed.shard).or_default();
+            match completed.missing_data {
                 Some(lack) => copies.insert(completed.to, lack),
                 None => copies.remove(&completed.to),
             };
         }
-        self.copies.retain(|shard, copies| {
+        self.replicas.retain(|shard, copies| {
             let current = match &view.collections {
                 Observed::Unknown(_) => return true,
                 Observed::Known(all) => all.get(&shard.collection),
@@ -124,7 +124,7 @@ impl Incomplete {
         };
         let over = self.pending.extract_if(.., |pending| !in_progress(pending));
         let arrived = |replica: &PendingReplica| {
-            copy(view, &replica.shard, replica.to).is_some_and(Copy::is_active)
+            copy(view, &replica.shard, replica.to).is_some_and(Replica::is_active)
         };
         over.filter(arrived).collect()
     }
@@ -133,20 +133,20 @@ impl Incomplete {
     /// because another controller may be the leader by the time the transfer finishes.
     pub(crate) fn asked(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer()
-            && let Some(copies) = self.copies.get_mut(shard)
+            && let Some(replicas) = self.replicas.get_mut(shard)
         {
-            inherit(copies, from, to);
+            inherit(replicas, from, to);
         }
     }
 
     /// Call once Qdrant has accepted the action.
     pub(crate) fn begun(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer() {
-            let copies = self.copies.get(shard);
+            let replicas = self.replicas.get(shard);
             self.pending.push(PendingReplica {
                 shard: shard.clone(),
                 to,
-                lacks: copies.and_then(|copies| copies.get(&from)).copied(),
+                missing_data: replicas.and_then(|replicas| replicas.get(&from)).copied(),
             });
         }
     }
@@ -156,13 +156,13 @@ impl Incomplete {
         let Observed::Known(all) = &mut view.collections else {
             return;
         };
-        for (shard, copies) in &self.copies {
+        for (shard, replicas) in &self.replicas {
             let Some(Observed::Known(current)) = all.get_mut(&shard.collection) else {
                 continue;
             };
             if let Some(current) = current.shards.get_mut(&shard.shard) {
-                for (peer, copy) in &mut current.copies {
-                    copy.lacks = copies.get(peer).copied();
+                for (peer, copy) in &mut current.replicas {
+                    copy.missing_data = replicas.get(peer).copied();
                 }
             }
         }
@@ -173,8 +173,8 @@ impl Incomplete {
     /// # Errors
     /// The write to the local Qdrant failed or timed out.
     pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
-        let all = self.copies.iter().flat_map(|(shard, copies)| {
-            copies.iter().map(move |(peer, lacks)| Entry {
+        let all = self.replicas.iter().flat_map(|(shard, replicas)| {
+            replicas.iter().map(move |(peer, lacks)| Entry {
                 shard: shard.clone(),
                 peer: *peer,
                 lacks: *lacks,
@@ -184,14 +184,14 @@ impl Incomplete {
     }
 }
 
-fn inherit(copies: &mut missing_writes::IncompleteCopies, from: PeerId, to: PeerId) {
-    if let Some(lacks) = copies.get(&from).copied() {
-        copies.entry(to).or_insert(lacks);
+fn inherit(replicas: &mut missing_writes::IncompleteCopies, from: PeerId, to: PeerId) {
+    if let Some(lacks) = replicas.get(&from).copied() {
+        replicas.entry(to).or_insert(lacks);
     }
 }
 
-fn copy<'a>(view: &'a ClusterView, shard: &ShardRef, peer: PeerId) -> Option<&'a Copy> {
-    view.shard(shard)?.copies.get(&peer)
+fn copy<'a>(view: &'a ClusterView, shard: &ShardRef, peer: PeerId) -> Option<&'a Replica> {
+    view.shard(shard)?.replicas.get(&peer)
 }
 
 #[cfg(test)]
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
     use crate::api::control_port::tests::qdrant;
 
-    type Found = BTreeMap<ShardRef, ComparedCopies>;
+    type Found = BTreeMap<ShardRef, ComparedReplicas>;
 
     fn shard() -> ShardRef {
         ShardRef {
@@ -225,7 +225,7 @@ mod tests {
     fn lacks(known: &Incomplete) -> Option<MissingData> {
         let mut view = seen("Active", "");
         known.mark(&mut view);
-        copy(&view, &shard(), PeerId(2))?.lacks
+        copy(&view, &shard(), PeerId(2))?.missing_data
     }
 
     fn found() -> Found {
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(lacks(&known), Some(MissingData::Writes));
         // Later writes hide what is missing.
         known.observe(
-            &[(shard(), ComparedCopies::new())].into(),
+            &[(shard(), ComparedReplicas::new())].into(),
             &seen("Active", ""),
         );
         assert_eq!(lacks(&known), Some(MissingData::Writes));

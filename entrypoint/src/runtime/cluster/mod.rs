@@ -16,7 +16,7 @@ use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
 
 /// Describes the local node as a [`Peer`].
-pub(crate) fn ourselves(
+pub(crate) fn local_peer(
     task: &TaskId,
     zone: Option<&str>,
     uri: &str,

@@ -11,15 +11,13 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Peer, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
 use planner::repair::liveness::{Liveness, UnsureReason};
-use qdrant_api::{
-    Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri, ReplicaState,
-};
+use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri};
 
-use super::agreed::{Agreed, Collections};
-use super::clocks::{Clocks, Running};
+use super::agreed::{Collections, CommittedState};
+use super::clocks::{Running, Timers};
 use super::settled_collections;
 use super::transfer_progress::Sources;
 use crate::log::observed;
@@ -50,9 +48,9 @@ pub(crate) enum SurveyError {
 pub(crate) async fn survey(
     client: &Client,
     context: &LeaderContext,
-    clocks: &Clocks,
+    clocks: &Timers,
     step: Duration,
-) -> Result<(ClusterView, Clocks), SurveyError> {
+) -> Result<(ClusterView, Timers), SurveyError> {
     survey_of(client, context, clocks, step, None).await
 }
 
@@ -60,10 +58,10 @@ pub(crate) async fn survey(
 pub(crate) async fn survey_of(
     client: &Client,
     context: &LeaderContext,
-    clocks: &Clocks,
+    clocks: &Timers,
     step: Duration,
     focus: Option<&BTreeSet<CollectionName>>,
-) -> Result<(ClusterView, Clocks), SurveyError> {
+) -> Result<(ClusterView, Timers), SurveyError> {
     let age = context.at.elapsed();
     if age > context.fresh_for {
         return Err(SurveyError::Stale(age));
@@ -73,13 +71,13 @@ pub(crate) async fn survey_of(
         _ => return Err(SurveyError::NotLeader),
     };
     let mut running = clocks.run(step);
-    let agreed = match clocks.still.holds(&info, step) {
+    let agreed = match clocks.cache.holds(&info, step) {
         Some(agreed) => {
             running.go_on();
             agreed
         }
         None => {
-            let unasked = focus.map(|focus| clocks.still.quiet_beside(focus));
+            let unasked = focus.map(|focus| clocks.cache.quiet_beside(focus));
             Arc::new(
                 ask(
                     client,
@@ -92,12 +90,12 @@ pub(crate) async fn survey_of(
             )
         }
     };
-    let us = PeerId(info.peer_id);
+    let local_peer = PeerId(info.peer_id);
     let unseen = |(id, uri): (&u64, &PeerUri)| (PeerId(*id), unseen(uri.address().unwrap_or("")));
     let peers = info.peers.iter().map(unseen).collect();
     let cluster_identity = agreed.cluster_identity.as_ref();
     let mut view = ClusterView {
-        us,
+        local_peer,
         commits: Observed::Unknown("not checked yet".to_owned()),
         paused: agreed.paused.clone(),
         wanted_tasks: Some(context.wanted_tasks),
@@ -108,8 +106,8 @@ pub(crate) async fn survey_of(
         service: ServiceView {
             wanted_revision: context.wanted_revision.clone(),
             deployment: context.deployment.clone(),
-            told: context.told,
-            full: context.full,
+            from_ecs: context.from_ecs,
+            at_capacity: context.at_capacity,
             complete: cluster_identity.is_some_and(|cluster_identity| cluster_identity.complete),
             survivors: cluster_identity
                 .map(|cluster_identity| cluster_identity.survivors.clone())
@@ -122,7 +120,7 @@ pub(crate) async fn survey_of(
         Observed::Known(orders) => view.service.orders.clone_from(orders),
         Observed::Unknown(why) => view.service.orders_unread = Some(why.clone()),
     }
-    people(&mut view, context);
+    add_peers(&mut view, context);
     for peer in unlisted_peers(&view) {
         let lasted = running.unlisted(peer);
         view.service.unlisted.insert(peer, lasted);
@@ -133,7 +131,7 @@ pub(crate) async fn survey_of(
         .filter(|shard| still_lost(&view, shard));
     view.losses = losses.cloned().collect();
     let mut after = running.end();
-    after.still = clocks.still.next(&info, step, agreed);
+    after.cache = clocks.cache.next(&info, step, agreed);
     Ok((view, after))
 }
 
@@ -143,7 +141,7 @@ async fn ask(
     context: &LeaderContext,
     clocks: &mut Running<'_>,
     unasked: Collections,
-) -> Result<Agreed, SurveyError> {
+) -> Result<CommittedState, SurveyError> {
     let losses = BTreeSet::from_iter(metadata::LOSSES.read_or_default(client).await?);
     let collections = match client.collections().await {
         Ok(names) => {
@@ -153,7 +151,7 @@ async fn ask(
         }
         Err(error) => Observed::Unknown(crate::log::chain(&error)),
     };
-    Ok(Agreed {
+    Ok(CommittedState {
         collections,
         losses,
         paused: pause::read(client).await?,
@@ -165,26 +163,29 @@ async fn ask(
 
 /// Adds what the reconcile loop observed about the peers and the waiting tasks to `view`. Peers that it has not
 /// observed are left unchanged.
-pub(crate) fn people(view: &mut ClusterView, context: &LeaderContext) {
+pub(crate) fn add_peers(view: &mut ClusterView, context: &LeaderContext) {
     for (id, peer) in &mut view.peers {
         if let Some(seen) = context.peers.get(id) {
             *peer = seen.clone();
         }
     }
-    view.peers.insert(view.us, context.ourselves.clone());
+    view.peers
+        .insert(view.local_peer, context.local_peer.clone());
     if let Some(leaving) = &view.service.orders.leaving
         && let Some(peer) = view.peers.get_mut(&leaving.peer)
     {
         peer.leaving = true;
     }
     view.mark_unloaded();
-    view.service.outside.clone_from(&context.outside);
+    view.service
+        .waiting_tasks
+        .clone_from(&context.waiting_tasks);
     view.age = context.at.elapsed();
 }
 
 /// Reads the replicas of all collections from the local Qdrant, without timers or caching.
-pub(crate) async fn copies(client: &Client) -> Observed<Collections> {
-    let clocks = Clocks::default();
+pub(crate) async fn read_replicas(client: &Client) -> Observed<Collections> {
+    let clocks = Timers::default();
     match client.collections().await {
         Ok(names) => {
             let mut running = clocks.run(Duration::ZERO);
@@ -200,7 +201,10 @@ pub(crate) async fn copies(client: &Client) -> Observed<Collections> {
 /// Returns the peers that replicas or transfers refer to but that Raft does not list.
 fn unlisted_peers(view: &ClusterView) -> BTreeSet<PeerId> {
     let named = view.known().flat_map(|(_, entry)| {
-        let holders = entry.shards.values().flat_map(|shard| shard.copies.keys());
+        let holders = entry
+            .shards
+            .values()
+            .flat_map(|shard| shard.replicas.keys());
         let ends = entry.transfers.iter().flat_map(|t| [&t.from, &t.to]);
         holders.chain(ends).copied()
     });
@@ -227,8 +231,8 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
                         .get(peer)
                         .is_some_and(|entry| !entry.liveness.is_dead())
                 };
-                let mut copies = entry.copies.iter();
-                !copies.any(|(peer, copy)| copy.is_active() && stays(peer))
+                let mut replicas = entry.replicas.iter();
+                !replicas.any(|(peer, replica)| replica.is_active() && stays(peer))
             })
         }
     }
@@ -331,16 +335,16 @@ fn collection(
     for replica in cluster.replicas() {
         let (shard, peer) = (ShardId(replica.shard_id), PeerId(replica.peer_id));
         let active = replica.state.is_active();
-        let copy = Copy {
+        let copy = Replica {
             state: match replica.state {
-                ReplicaState::Active => CopyState::Active,
-                other => CopyState::Other(format!("{other:?}")),
+                qdrant_api::ReplicaState::Active => ReplicaState::Active,
+                other => ReplicaState::Other(format!("{other:?}")),
             },
             bytes: None,
-            unwell: clocks.unwell((name.clone(), shard, peer), active),
-            lacks: None,
+            inactive_for: clocks.inactive_for((name.clone(), shard, peer), active),
+            missing_data: None,
         };
-        shards.entry(shard).or_default().copies.insert(peer, copy);
+        shards.entry(shard).or_default().replicas.insert(peer, copy);
     }
     // Qdrant reports the shard count, but does not list shards without replicas. Take their ids from the recorded
     // losses first (unless the shard key was deleted), and guess the rest.

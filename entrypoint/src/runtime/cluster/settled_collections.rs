@@ -5,7 +5,7 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
-use planner::repair::cluster_view::{Collection, Copy, CopyState, Shard};
+use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
 use qdrant_api::{Client, SettledCollection};
 
 use super::agreed::Collections;
@@ -38,7 +38,7 @@ pub(crate) async fn take(
             return true;
         };
         let name = CollectionName(name.clone());
-        clocks.told(&name, found.params);
+        clocks.record_params(&name, found.params);
         taken.insert(name, Observed::Known(collection(found)));
         false
     });
@@ -46,18 +46,24 @@ pub(crate) async fn take(
 }
 
 fn collection(settled: SettledCollection) -> Collection {
-    let active = Copy {
-        state: CopyState::Active,
+    let active = Replica {
+        state: ReplicaState::Active,
         bytes: None,
-        unwell: Duration::ZERO,
-        lacks: None,
+        inactive_for: Duration::ZERO,
+        missing_data: None,
     };
     let shards = settled.holders.into_iter().map(|(id, holders)| {
-        let copies = holders
+        let replicas = holders
             .into_iter()
             .map(|peer| (PeerId(peer), active.clone()));
-        let copies = copies.collect();
-        (ShardId(id), Shard { key: None, copies })
+        let replicas = replicas.collect();
+        (
+            ShardId(id),
+            Shard {
+                key: None,
+                replicas,
+            },
+        )
     });
     Collection {
         factor: settled.params.replication_factor,

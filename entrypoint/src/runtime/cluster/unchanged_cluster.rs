@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use planner::names::CollectionName;
 use planner::observed::Observed;
-use planner::repair::cluster_view::{Collection, Copy};
+use planner::repair::cluster_view::{Collection, Replica};
 use qdrant_api::ClusterInfo;
 
-use super::agreed::{Agreed, Collections};
+use super::agreed::{Collections, CommittedState};
 
 /// Even an idle cluster is read in full this often, in case some state changes outside Raft.
 const IDLE_TTL: Duration = Duration::from_secs(600);
@@ -26,7 +26,7 @@ type Index = (u64, u64, u64);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnchangedCluster {
     index: Option<Index>,
-    agreed: Option<Arc<Agreed>>,
+    agreed: Option<Arc<CommittedState>>,
     age: Duration,
     idle: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) struct UnchangedCluster {
 impl UnchangedCluster {
     /// Returns the cached state if it cannot have changed in the `step` since the last survey. A zero `step`, which is
     /// used just before a change, always bypasses the cache.
-    pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<Agreed>> {
+    pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<CommittedState>> {
         let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
         let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
@@ -55,7 +55,12 @@ impl UnchangedCluster {
 
     /// Returns the cache after a survey that found `agreed`. Qdrant briefly reports a new commit index before it counts
     /// the operation as pending, so the long lifetime applies only once the same index was seen twice.
-    pub(crate) fn next(&self, info: &ClusterInfo, step: Duration, agreed: Arc<Agreed>) -> Self {
+    pub(crate) fn next(
+        &self,
+        info: &ClusterInfo,
+        step: Duration,
+        agreed: Arc<CommittedState>,
+    ) -> Self {
         let before = self.agreed.as_ref();
         if before.is_some_and(|before| Arc::ptr_eq(before, &agreed)) {
             let age = self.age.saturating_add(step);
@@ -81,7 +86,7 @@ fn index(info: &ClusterInfo) -> Option<Index> {
 }
 
 /// Whether everything was readable and nothing can change without a Raft entry.
-fn is_idle(agreed: &Agreed) -> bool {
+fn is_idle(agreed: &CommittedState) -> bool {
     let all = agreed.collections.known();
     agreed.paused.is_none()
         && agreed.orders.known().is_some()
@@ -91,11 +96,11 @@ fn is_idle(agreed: &Agreed) -> bool {
 
 fn is_quiet(collection: &Observed<Collection>) -> bool {
     collection.known().is_some_and(|collection| {
-        let mut copies = collection
+        let mut replicas = collection
             .shards
             .values()
-            .flat_map(|shard| shard.copies.values());
-        collection.transfers.is_empty() && copies.all(Copy::is_active)
+            .flat_map(|shard| shard.replicas.values());
+        collection.transfers.is_empty() && replicas.all(Replica::is_active)
     })
 }
 
@@ -120,19 +125,19 @@ mod tests {
         }
     }
 
-    fn agreed(state: &str, transfers: &str) -> Agreed {
+    fn agreed(state: &str, transfers: &str) -> CommittedState {
         let collection = surveyed(&format!(
             r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],"remote_shards":[],
             "local_shards":[{{"shard_id":0,"points_count":1,"state":"{state}"}}]}}"#
         ));
-        Agreed {
+        CommittedState {
             collections: Observed::Known([("c".into(), Observed::Known(collection))].into()),
-            ..Agreed::default()
+            ..CommittedState::default()
         }
     }
 
     /// Returns how many seconds `agreed` stays cached after two surveys, two seconds apart, have found it.
-    fn lasts(agreed: &Agreed) -> u64 {
+    fn lasts(agreed: &CommittedState) -> u64 {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
             cache = cache.next(&info(7, 0), SECOND * 2, Arc::new(agreed.clone()));
@@ -154,19 +159,19 @@ mod tests {
         assert_eq!(lasts(&agreed("Active", transfer)), 2);
         let unread = Observed::Unknown("timed out".to_owned());
         let collections = Observed::Known(BTreeMap::from([("c".into(), unread)]));
-        let unread = Agreed {
+        let unread = CommittedState {
             collections,
-            ..Agreed::default()
+            ..CommittedState::default()
         };
         assert_eq!(lasts(&unread), 2);
-        let garbled = Agreed {
+        let garbled = CommittedState {
             orders: Observed::Unknown("garbled".to_owned()),
-            ..Agreed::default()
+            ..CommittedState::default()
         };
         assert_eq!(lasts(&garbled), 2);
-        let remembered = Agreed {
+        let remembered = CommittedState {
             remembered: ["c".into()].into(),
-            ..Agreed::default()
+            ..CommittedState::default()
         };
         assert_eq!(lasts(&remembered), 2);
     }

@@ -83,7 +83,7 @@ impl Outcome {
     }
 
     /// Whether every step succeeded on every node.
-    pub fn is_well(&self) -> bool {
+    pub fn succeeded(&self) -> bool {
         self.problems().next().is_none()
     }
 
@@ -106,7 +106,7 @@ mod tests {
     fn an_undeletable_leftover_counts_as_consecutive_failures() {
         let first = Outcome::leftover("it is not deleted".to_owned(), None);
         let second = Outcome::leftover("it is not deleted".to_owned(), Some(&first));
-        assert!(second.is_leftover() && !second.is_well());
+        assert!(second.is_leftover() && !second.succeeded());
         assert_eq!(second.failed_in_a_row, 2);
     }
 }

@@ -10,13 +10,13 @@ use planner::backup::verify::plan::VerificationAges;
 use planner::names::{CollectionName, ShardRef};
 use planner::records::backup::ids::BackupId;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::missing_writes::ComparedCopies;
+use planner::repair::missing_writes::ComparedReplicas;
 use planner::repair::report::ClusterReport;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Backup, Outcome};
-use crate::runtime::cluster::count_copies::Copies;
+use crate::runtime::cluster::count_copies::ReplicaCounts;
 
 /// Written by the controller.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -48,13 +48,13 @@ pub struct ControllerStatus {
 
 impl ControllerStatus {
     /// Records the controller's latest view; `None` if it could not observe the cluster.
-    pub fn look(&mut self, cluster: Option<Arc<Cluster>>) {
+    pub fn record_view(&mut self, cluster: Option<Arc<Cluster>>) {
         // An incomplete view neither starts nor stops the timers.
         if let Some(observed) = cluster.as_deref()
             && observed.report.collections_read
             && observed.report.unread.is_empty()
         {
-            self.repair.observe(observed.copies.short == 0);
+            self.repair.observe(observed.replicas.short == 0);
             self.filled = match observed.report.shards {
                 0 => None,
                 _ => self.filled.or_else(|| Some(Instant::now())),
@@ -75,7 +75,7 @@ pub struct ComparisonStatus {
     pub diverged: Vec<String>,
     /// Findings that the controller has not consumed yet.
     #[serde(skip)]
-    pub lacks: BTreeMap<ShardRef, ComparedCopies>,
+    pub lacks: BTreeMap<ShardRef, ComparedReplicas>,
     /// When each replicated shard's last full comparison ended; until then, when this leader first saw it.
     #[serde(skip)]
     pub compared: BTreeMap<ShardRef, Instant>,
@@ -161,7 +161,7 @@ pub struct Cluster {
     /// Summary counts derived from `view`.
     pub report: ClusterReport,
     /// The numbers of active and desired replicas.
-    pub copies: Copies,
+    pub replicas: ReplicaCounts,
     /// When the view was read.
     pub at: Timestamp,
 }

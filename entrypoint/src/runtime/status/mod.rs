@@ -184,7 +184,7 @@ impl Status {
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     /// Alarms about this task's resources, such as disk and memory.
-    pub strained: Vec<Raised>,
+    pub resource_alarms: Vec<Raised>,
     /// The local Qdrant's Raft status; `None` while it does not respond.
     pub raft: Option<Raft>,
     /// The other peers and their liveness; `None` while the local Qdrant cannot list them.
@@ -222,17 +222,17 @@ pub struct Peer {
 
 /// The shared status, and the time of the reconcile loop's last progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Board {
+pub(crate) struct SharedStatus {
     pub status: Status,
     /// When an iteration last started or finished observing.
-    pub turned: Instant,
+    pub last_progress: Instant,
 }
 
-impl Board {
+impl SharedStatus {
     /// Whether the reconcile loop has made progress within `limit`. Its calls to DNS, the store and peers all have
     /// deadlines, so this is false only if the loop itself is stuck.
     pub(crate) fn is_alive(&self, limit: Duration) -> bool {
-        self.turned.elapsed() < limit
+        self.last_progress.elapsed() < limit
     }
 
     /// The body of `/v1/hello`.

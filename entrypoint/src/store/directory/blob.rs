@@ -31,9 +31,9 @@ impl DirectoryStore {
         const OP: Op = Op::Write;
         let place = self.place(key);
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)?
-            && walk::look(&dir, key.name(), OP, &place)?.is_some()
+            && walk::stat_entry(&dir, key.name(), OP, &place)?.is_some()
         {
-            return Err(StoreError::AlreadyThere { path: place });
+            return Err(StoreError::AlreadyExists { path: place });
         }
         let dir = walk::make(&self.root, &key.parent(), OP)?;
         let name = Partial::name_for(key.name());
@@ -106,7 +106,7 @@ impl DirectoryStore {
         let now = self.server_time(&parent)?;
         let fail = |errno| StoreError::of(OP, &place, errno);
         let name = leftover.name.as_str();
-        match walk::look(&dir, name, OP, &place)? {
+        match walk::stat_entry(&dir, name, OP, &place)? {
             Some(stat) if is_file(&stat) && age(now, &stat) > older => {}
             _ => return Ok(false),
         }
@@ -211,7 +211,7 @@ impl BlobWriter for Writer {
         // Check the inode rather than the return code: over NFS, link(2) can succeed and still report an error
         // (link(2), BUGS). The temporary name still holds our inode, so its number cannot have been reused.
         let seen = walk::open(&self.root, &self.key.parent(), OP).and_then(|dir| match dir {
-            Some(dir) => walk::look(&dir, name, OP, &self.place),
+            Some(dir) => walk::stat_entry(&dir, name, OP, &self.place),
             None => Ok(None),
         });
         publish_outcome(&self.place, &ours, linked, seen)?;
@@ -241,7 +241,7 @@ fn publish_outcome(
     let seen = read_back::decide(Op::Publish, place, linked, seen)?;
     match (seen.st_dev, seen.st_ino) == (ours.st_dev, ours.st_ino) {
         true => Ok(()),
-        false => Err(StoreError::AlreadyThere { path: place.into() }),
+        false => Err(StoreError::AlreadyExists { path: place.into() }),
     }
 }
 

@@ -162,7 +162,7 @@ fn links_are_never_followed() {
     assert!(matches!(error, StoreError::NotAFile { .. }), "{error:?}");
     assert!(matches!(
         write(&store, "sets/1/link", b"x"),
-        Err(StoreError::AlreadyThere { .. })
+        Err(StoreError::AlreadyExists { .. })
     ));
     let each = &mut |_| ControlFlow::Continue(());
     let error = store.blobs(&Prefix::root(), each).unwrap_err();
@@ -231,7 +231,7 @@ fn a_symlink_created_before_finish_is_not_followed() {
     symlink(&elsewhere, store.path().join("sets/1/a")).unwrap();
     let error = writer.finish().unwrap_err();
     assert!(
-        matches!(error, StoreError::AlreadyThere { .. }),
+        matches!(error, StoreError::AlreadyExists { .. }),
         "{error:?}"
     );
     assert!(!elsewhere.exists());
@@ -292,7 +292,7 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
     for linked in [Ok(()), failed(Errno::EEXIST)] {
         let error = publish_outcome("/p", &ours, linked, Ok(Some(theirs))).unwrap_err();
         assert!(
-            matches!(error, StoreError::AlreadyThere { .. }),
+            matches!(error, StoreError::AlreadyExists { .. }),
             "{error:?}"
         );
     }

@@ -178,7 +178,7 @@ impl Store for DirectoryStore {
         retry_on_estale(|| walk::list(&self.root, prefix))
     }
 
-    fn shows(&self, key: &Key) -> Result<bool, StoreError> {
+    fn is_listed(&self, key: &Key) -> Result<bool, StoreError> {
         const OP: Op = Op::List;
         let parent = key.parent();
         let path = self.root.join(parent.as_str());

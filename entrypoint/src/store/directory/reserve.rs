@@ -16,7 +16,7 @@ impl DirectoryStore {
         const OP: Op = Op::Write;
         let place = self.root.join(NAME).display().to_string();
         let dir = walk::make(&self.root, &Prefix::root(), OP)?;
-        if walk::look(&dir, NAME, OP, &place)?.is_some() {
+        if walk::stat_entry(&dir, NAME, OP, &place)?.is_some() {
             return Ok(());
         }
         let made = dir.try_clone().and_then(|handle| {

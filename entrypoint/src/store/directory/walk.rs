@@ -238,7 +238,7 @@ pub(super) fn visit(
                 Kind::File => {
                     let place = display(&path.join(&name));
                     // Skip a file that was removed after the directory was listed.
-                    if let Some(stat) = look(&dir_handle, &name, Op::List, &place)? {
+                    if let Some(stat) = stat_entry(&dir_handle, &name, Op::List, &place)? {
                         let parent = parent.clone();
                         if each(Found { parent, name, stat }).is_break() {
                             return Ok(());
@@ -257,7 +257,7 @@ pub(super) fn visit(
 }
 
 /// Stats `name` in an open directory without following symlinks. Returns `None` if it does not exist.
-pub(super) fn look(
+pub(super) fn stat_entry(
     dir: &File,
     name: &str,
     op: Op,

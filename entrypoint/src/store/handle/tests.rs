@@ -124,7 +124,7 @@ async fn a_hung_read_times_out_and_later_reads_recover() {
     let gate = Gate::default();
     store.inject(Op::Read, Fault::Hang(gate.clone()));
     let error = handle.read(&key("a")).await.unwrap_err();
-    let StoreError::NoAnswer {
+    let StoreError::Timeout {
         op: Op::Read,
         ref path,
         after,
@@ -323,7 +323,7 @@ async fn process_exit_does_not_wait_for_hung_threads() {
         store.inject(Op::Put, Fault::Hang(Gate::default()));
         let error = handle.read(&key("a")).await.unwrap_err();
         assert!(
-            matches!(error, StoreError::NoAnswer { op: Op::Read, .. }),
+            matches!(error, StoreError::Timeout { op: Op::Read, .. }),
             "{error:?}"
         );
         let pending = handle.put(&key("a"), vec![]).await.unwrap();

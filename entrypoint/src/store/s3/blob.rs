@@ -42,7 +42,7 @@ impl S3Store {
             .wait(head_writer(self, &path, Op::Write, &place))?
         {
             tracing::debug!("{place} already exists (writer and size: {other:?})");
-            return Err(StoreError::AlreadyThere { path: place });
+            return Err(StoreError::AlreadyExists { path: place });
         }
         Ok(Box::new(Upload {
             store: self.clone(),
@@ -228,7 +228,7 @@ impl BlobWriter for Upload {
             .wait(head_writer(&self.store, &self.path, OP, &place));
         let (writer, found) = read_back::decide(OP, &place, published, seen)?;
         if writer != self.token {
-            return Err(StoreError::AlreadyThere { path: place });
+            return Err(StoreError::AlreadyExists { path: place });
         }
         // The upload is complete, so `drop` must not abort it.
         self.id = None;

@@ -265,7 +265,7 @@ impl Store for S3Store {
         Ok(keys)
     }
 
-    fn shows(&self, key: &Key) -> Result<bool, StoreError> {
+    fn is_listed(&self, key: &Key) -> Result<bool, StoreError> {
         let path = self.path(key.as_str());
         // The key itself sorts first among all names that start with it, so one result is enough.
         let options = PaginatedListOptions {
@@ -304,7 +304,7 @@ impl Store for S3Store {
         })
     }
 
-    fn patience(&self) -> Duration {
+    fn blob_timeout(&self) -> Duration {
         BLOB_TIMEOUT
     }
 

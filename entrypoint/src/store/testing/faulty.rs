@@ -265,9 +265,9 @@ impl Store for FaultyStore {
         self.run(Op::List, prefix.as_str(), move |real| real.list(&owned))
     }
 
-    fn shows(&self, key: &Key) -> Result<bool, StoreError> {
+    fn is_listed(&self, key: &Key) -> Result<bool, StoreError> {
         let owned = key.clone();
-        self.run(Op::List, key.as_str(), move |real| real.shows(&owned))
+        self.run(Op::List, key.as_str(), move |real| real.is_listed(&owned))
     }
 
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {

@@ -115,7 +115,7 @@ impl Task {
             "Closing Qdrant to clients for the final backup"
         );
         // SIGINT drops the client connections. Only acknowledged writes matter, and those are on disk.
-        let grace = match self.disk.look().is_ok_and(|disk| disk.voters.len() > 1) {
+        let grace = match self.disk.observe().is_ok_and(|disk| disk.voters.len() > 1) {
             true => budget.grace(began.elapsed()).min(PEER_GRACE),
             false => budget.grace(began.elapsed()),
         };
@@ -158,7 +158,7 @@ impl Task {
     ) -> Result<(BackupManifest, Result<SoleVoter>)> {
         // Use a long timeout: Qdrant has no other clients, and one timed-out request fails the backup.
         let request_timeout = self.config.probe_timeout * 10;
-        let started = self.qdrant.start_apart(request_timeout).await;
+        let started = self.qdrant.start_isolated(request_timeout).await;
         let client = started?;
         let child = self.qdrant.running();
         let work = async {
@@ -194,7 +194,7 @@ impl Task {
     ) -> FinalBackup {
         FinalBackup {
             client: client.clone(),
-            backup_store: self.backup_store.at_once(),
+            backup_store: self.backup_store.at_normal_priority(),
             task: self.settings.task.clone(),
             peer,
             party,
@@ -239,8 +239,8 @@ impl Task {
 
     /// Updates the local data label before the store, because a task that finds the record restores immediately.
     async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
-        let store = self.ledger.look(Depth::Generations).await;
-        let disk = self.disk.look()?;
+        let store = self.store_records.observe(Depth::Generations).await;
+        let disk = self.disk.observe()?;
         let runs = self.qdrant.running().is_some();
         let task = &self.settings.task;
         let end = destruction::may_end(&disk, runs, &store, alone, manifest, task)
@@ -251,7 +251,7 @@ impl Task {
             ..label
         };
         self.disk.write_label(&ended)?;
-        let existing = self.ledger.end(&end).await;
+        let existing = self.store_records.end(&end).await;
         match existing? {
             None => Ok(()),
             Some(other) => Err(anyhow!(

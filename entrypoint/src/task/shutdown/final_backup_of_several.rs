@@ -151,7 +151,7 @@ impl Task {
         interval: Interval,
     ) -> Result<Outcome> {
         let request_timeout = self.config.probe_timeout * 3;
-        self.qdrant.start_shut(request_timeout).await?;
+        self.qdrant.start_closed_to_clients(request_timeout).await?;
         // Stop announcing a scheduled backup that was interrupted.
         self.board
             .send_modify(|board| board.status.backups.running = None);
@@ -161,7 +161,7 @@ impl Task {
         self.calls = calls;
         let task = self.settings.task.clone();
         let worker = BackupWorker::new(
-            self.backup_store.at_once(),
+            self.backup_store.at_normal_priority(),
             client.clone(),
             task,
             self.config.qdrant.storage_path.clone(),

@@ -64,7 +64,7 @@ impl Task {
         // The controller no longer has to keep this peer in Raft for its clients.
         self.board
             .send_modify(|board| board.status.details.lingers = Some(false));
-        self.posts.send_replace(None);
+        self.leadership.send_replace(None);
         // Stop a running restore, or its partial changes would end up in the final backup.
         self.restorer.abort();
         let last = match ended.failed {
@@ -90,7 +90,7 @@ impl Task {
         if !missed {
             // Removing the member record spares the other tasks a timeout. If the store hangs, they wait it out.
             let left = budget.grace(began.elapsed()).min(self.config.probe_timeout);
-            if let Ok(Err(error)) = timeout(left, self.ledger.remove_own_record()).await {
+            if let Ok(Err(error)) = timeout(left, self.store_records.remove_own_record()).await {
                 tracing::debug!(
                     "Failed to remove this task's member record: {}",
                     crate::log::chain(&error)
@@ -127,7 +127,7 @@ impl Task {
     /// Waits until this peer has left the cluster, the handover cannot succeed, or its deadline passes.
     async fn hand_over(&mut self, began: Instant) -> HandOverResult {
         let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
-        let held = self.config.heal == RepairMode::DryRun || self.paused().await;
+        let held = self.config.repair_mode == RepairMode::DryRun || self.paused().await;
         let backups = retention_settings(&self.config).is_some();
         let half = self.stop_budget.hand_over_left(Duration::ZERO) / 2;
         let mut handover = HandOver::default();
@@ -158,7 +158,7 @@ impl Task {
                     );
                     return HandOverResult {
                         // A suspended Qdrant serves no clients, so there is no reason to linger.
-                        stop_now: !quiet || self.qdrant.suspension().is_still(),
+                        stop_now: !quiet || self.qdrant.suspension().is_suspended(),
                         missed,
                         handed_over: true,
                         failed: None,
@@ -194,7 +194,10 @@ impl Task {
                 }
                 HandOverDecision::Wait => last = Some((observed.seen, collections)),
             }
-            let pause = self.config.round.max(self.config.heartbeat / 4);
+            let pause = self
+                .config
+                .reconcile_interval
+                .max(self.config.heartbeat / 4);
             let pause = pause.min(left(began, self));
             // Wake up when the linger period ends, to report that without delay.
             let lingers = self.stop_budget.in_raft_left(began.elapsed());
@@ -221,13 +224,13 @@ impl Task {
 
     /// Runs one iteration without its action. Returns `None` if the local disk cannot be read.
     pub(crate) async fn observe_while_stopping(&mut self) -> Option<(ObservedRound, Collections)> {
-        let disk = self.disk.look().ok()?;
-        let observed = self.look(disk).await;
+        let disk = self.disk.observe().ok()?;
+        let observed = self.observe_and_decide(disk).await;
         let record = decision_log::decision(&observed.seen, &observed.decision);
         let alarms = self.alarms(&observed.seen, &observed.decision);
         self.publish(&observed.seen, &observed.decision, &record, alarms);
         // Qdrant queries other peers about remote shards, and they may have stopped already.
-        let copies = observe_cluster::copies(self.qdrant.client());
+        let copies = observe_cluster::read_replicas(self.qdrant.client());
         let collections = match timeout(self.config.probe_timeout, copies).await {
             Ok(collections) => collections,
             Err(_) => Observed::Unknown("timed out reading the collections from Qdrant".to_owned()),

@@ -17,7 +17,7 @@ use crate::records::backup::{
     BackupManifest, BackupPlan, BackupSource, CollectionDescription, CollectionEntry, FileEntry,
     Holder, PartOutcome, PartRecord, PlannedCollection, StoredFile,
 };
-use crate::repair::cluster_view::{ClusterView, CopyState};
+use crate::repair::cluster_view::{ClusterView, ReplicaState};
 use crate::time::Utc;
 
 const ACTIVE: &str = "Active";
@@ -344,10 +344,10 @@ fn active_throughout(
             return Err(not_active(when, Some(state.clone())));
         }
     }
-    let replica = view.shard(of).and_then(|shard| shard.copies.get(&peer));
+    let replica = view.shard(of).and_then(|shard| shard.replicas.get(&peer));
     match replica.map(|replica| &replica.state) {
-        Some(CopyState::Active) => Ok(()),
-        Some(CopyState::Other(state)) => {
+        Some(ReplicaState::Active) => Ok(()),
+        Some(ReplicaState::Other(state)) => {
             Err(not_active(CheckedWhen::AtTheEnd, Some(state.clone())))
         }
         None => Err(not_active(CheckedWhen::AtTheEnd, None)),

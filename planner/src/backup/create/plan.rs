@@ -284,13 +284,16 @@ fn assign_sources(
         let best = sources(view, shard).min_by_key(|(peer, node, task)| {
             (
                 order.failed_before.contains(&(of.clone(), *peer)),
-                shard.copies.get(peer).and_then(|replica| replica.lacks),
+                shard
+                    .replicas
+                    .get(peer)
+                    .and_then(|replica| replica.missing_data),
                 order.shut.get(peer).copied().unwrap_or_default(),
                 is_leaving(view, *peer, node),
                 previous(&of) != Some(*peer),
                 is_transfer_source(view, &of, *peer),
                 load.get(*task).copied().unwrap_or_default(),
-                *peer == view.us,
+                *peer == view.local_peer,
                 *peer,
             )
         });
@@ -334,11 +337,11 @@ fn shard_to_rebalance(
             .filter(|(_, _, (_, bytes))| *bytes > 0)
             .filter_map(|(of, shard, (from, bytes))| {
                 let fit = sources(view, shard).filter(|(peer, node, _)| {
-                    let lacks = shard
-                        .copies
+                    let incomplete = shard
+                        .replicas
                         .get(peer)
-                        .is_some_and(|replica| replica.lacks.is_some());
-                    !lacks
+                        .is_some_and(|replica| replica.missing_data.is_some());
+                    !incomplete
                         && !is_leaving(view, *peer, node)
                         && !order.failed_before.contains(&(of.clone(), *peer))
                 });
@@ -354,7 +357,7 @@ fn sources<'a>(
     shard: &'a Shard,
 ) -> impl Iterator<Item = (PeerId, &'a Peer, &'a TaskId)> {
     let active = shard
-        .copies
+        .replicas
         .iter()
         .filter(|(_, replica)| replica.is_active());
     active.filter_map(|(peer, _)| {
@@ -374,7 +377,7 @@ fn task(peer: &Peer) -> Option<&TaskId> {
 pub(super) fn is_lost(view: &ClusterView, shard: &ShardRef, holder: &Holder) -> bool {
     let replica = view
         .shard(shard)
-        .and_then(|shard| shard.copies.get(&holder.peer));
+        .and_then(|shard| shard.replicas.get(&holder.peer));
     let Some(node) = view.peers.get(&holder.peer) else {
         return true;
     };
@@ -400,6 +403,6 @@ fn is_transfer_source(view: &ClusterView, of: &ShardRef, peer: PeerId) -> bool {
 
 /// The size of a shard, taken from its largest replica. All replicas hold the same points.
 fn bytes(shard: &Shard) -> u64 {
-    let known = shard.copies.values().filter_map(|replica| replica.bytes);
+    let known = shard.replicas.values().filter_map(|replica| replica.bytes);
     known.max().unwrap_or(0)
 }

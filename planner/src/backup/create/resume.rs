@@ -122,7 +122,7 @@ fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<Co
             collection: planned.name.clone(),
             shard: *shard,
         };
-        let replica = || backup.view.shard(&of)?.copies.get(&holder.peer);
+        let replica = || backup.view.shard(&of)?.replicas.get(&holder.peer);
         let uploaded = part(backup.parts, planned.index, *shard, holder);
         let good = match uploaded.map(|part| &part.outcome) {
             Some(PartOutcome::Failed(_)) => return Some(CollectionLoss::Failed(of)),

@@ -334,8 +334,8 @@ fn is_complete(
         None => Ok(false),
         Some(Observed::Unknown(why)) => Err(format!("{name}: {why}").into()),
         Some(Observed::Known(there)) => Ok(there.shards.values().all(|shard| {
-            let mut copies = shard.copies.iter();
-            copies.any(|(peer, copy)| copy.is_active() && view.alive(*peer))
+            let mut replicas = shard.replicas.iter();
+            replicas.any(|(peer, replica)| replica.is_active() && view.alive(*peer))
         })),
     }
 }
@@ -399,14 +399,17 @@ pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obsta
 
 /// Whether an incomplete formation already has every task that ECS wants. This happens when the service was scaled in
 /// before the total loss, so no more peers will join.
-pub fn is_all_there_will_be(view: &ClusterView) -> bool {
+pub fn has_all_desired_tasks(view: &ClusterView) -> bool {
     let enough = |wanted| wanted > 0 && here(view) >= wanted;
     let service = &view.service;
-    !service.complete && service.told && view.wanted_tasks.is_some_and(enough)
+    !service.complete && service.from_ecs && view.wanted_tasks.is_some_and(enough)
 }
 
 fn here(view: &ClusterView) -> usize {
-    view.peers.values().filter(|peer| peer.stays()).count()
+    view.peers
+        .values()
+        .filter(|peer| peer.is_eligible())
+        .count()
 }
 
 /// The peers that hold each shard.
@@ -417,7 +420,7 @@ pub type Holders = BTreeMap<ShardId, BTreeSet<PeerId>>;
 ///
 /// # Errors
 /// The reason why placement is not finished.
-pub fn copies_are_placed(
+pub fn replicas_are_placed(
     view: &ClusterView,
     name: &CollectionName,
     wanted: &CollectionEntry,
@@ -443,29 +446,37 @@ pub fn copies_are_placed(
         )
         .into());
     }
-    let stays = view.peers.values().filter(|peer| peer.stays()).count();
-    let copies = usize::try_from(there.factor).unwrap_or(usize::MAX);
-    holders(view, there, copies.min(stays).max(1))
+    let eligible = view
+        .peers
+        .values()
+        .filter(|peer| peer.is_eligible())
+        .count();
+    let replicas = usize::try_from(there.factor).unwrap_or(usize::MAX);
+    holders(view, there, replicas.min(eligible).max(1))
 }
 
-fn holders(view: &ClusterView, there: &Collection, copies: usize) -> Result<Holders, Obstacle> {
+fn holders(view: &ClusterView, there: &Collection, replicas: usize) -> Result<Holders, Obstacle> {
     let mut holders = Holders::new();
     for (id, shard) in &there.shards {
-        if let Some((peer, copy)) = shard.copies.iter().find(|(_, copy)| !copy.is_active()) {
+        if let Some((peer, replica)) = shard
+            .replicas
+            .iter()
+            .find(|(_, replica)| !replica.is_active())
+        {
             return Err(format!(
                 "the replica of shard {id} on peer {peer} is {:?}",
-                copy.state
+                replica.state
             )
             .into());
         }
-        if let Some((peer, _)) = shard.copies.iter().find(|(peer, _)| !view.alive(**peer)) {
+        if let Some((peer, _)) = shard.replicas.iter().find(|(peer, _)| !view.alive(**peer)) {
             return Err(format!("peer {peer}, which holds shard {id}, is unreachable").into());
         }
-        if shard.copies.len() < copies {
-            let has = shard.copies.len();
-            return Err(format!("shard {id} has {has} of {copies} replicas").into());
+        if shard.replicas.len() < replicas {
+            let has = shard.replicas.len();
+            return Err(format!("shard {id} has {has} of {replicas} replicas").into());
         }
-        holders.insert(*id, shard.copies.keys().copied().collect());
+        holders.insert(*id, shard.replicas.keys().copied().collect());
     }
     Ok(holders)
 }

@@ -102,7 +102,7 @@ pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
 ///
 /// # Errors
 /// The job has already ended.
-pub fn called_off(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
+pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
     let state = match job.state {
         RestoreJobState::Running | RestoreJobState::Undoing(_) => {
             RestoreJobState::Undoing(format!("cancelled by {by}"))

@@ -16,7 +16,7 @@ use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 /// One of the members is `outdated`.
 pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
-        Err(Refusal::InTheWay(format!(
+        Err(Refusal::Conflict(format!(
             "task {task} runs a version without --from; retry when the rolling update has finished"
         )))
     })
@@ -34,7 +34,7 @@ pub fn source_store(
 ) -> Result<SourceStore, Refusal> {
     if url == own_url {
         let why = "it is this cluster's own store; omit --from";
-        return Err(Refusal::Bad(why.to_owned()));
+        return Err(Refusal::Invalid(why.to_owned()));
     }
     let why = "it is not a store (no identity.json); give the other cluster's ENTRYPOINT_STORE, and mount a \
                directory on every task";
@@ -61,13 +61,13 @@ pub fn restorable_manifest(
             )))
         }
         (RecordRead::Unread(why), _) | (_, RecordRead::Unread(why)) => Err(Refusal::Unread(why)),
-        (RecordRead::Refused(why), _) => Err(Refusal::InTheWay(format!(
+        (RecordRead::Refused(why), _) => Err(Refusal::Conflict(format!(
             "{why}; choose another backup with --backup"
         ))),
         (RecordRead::Good(manifest), _) if manifest.source.cluster == source.cluster => {
             Ok(manifest)
         }
-        (RecordRead::Good(manifest), _) => Err(Refusal::InTheWay(format!(
+        (RecordRead::Good(manifest), _) => Err(Refusal::Conflict(format!(
             "backup {backup} belongs to cluster {}, not to {}; mount the same store on every task",
             manifest.source.cluster, source.cluster
         ))),

@@ -65,7 +65,7 @@ pub fn may_resume(
         }
     }
     for (id, shard) in &collection.shards {
-        let mut replicas = shard.copies.iter();
+        let mut replicas = shard.replicas.iter();
         // Repair can replace a lost replica only from an Active one.
         if !replicas.any(|(peer, replica)| replica.is_active() && !is_gone(view, *peer)) {
             return Err(format!("shard {id} has no Active replica left").into());

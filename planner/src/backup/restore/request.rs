@@ -52,11 +52,11 @@ pub struct RestoreRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The request is invalid.
-    Bad(String),
+    Invalid(String),
     /// The backup or collection does not exist.
     NotFound(String),
     /// The request conflicts with the current state.
-    InTheWay(String),
+    Conflict(String),
     /// Required state is temporarily unreadable.
     Unread(String),
 }
@@ -64,22 +64,23 @@ pub enum Refusal {
 impl Refusal {
     /// The message for the operator.
     pub fn why(&self) -> &str {
-        let (Self::Bad(why) | Self::NotFound(why) | Self::InTheWay(why) | Self::Unread(why)) = self;
+        let (Self::Invalid(why) | Self::NotFound(why) | Self::Conflict(why) | Self::Unread(why)) =
+            self;
         why
     }
 }
 
 fn conflict<T>(why: String) -> Result<T, Refusal> {
-    Err(Refusal::InTheWay(why))
+    Err(Refusal::Conflict(why))
 }
 
 impl RestoreRequest {
     /// Checks that the options are compatible.
     ///
     /// # Errors
-    /// [`Refusal::Bad`] with the first contradiction.
+    /// [`Refusal::Invalid`] with the first contradiction.
     pub fn makes_sense(&self) -> Result<(), Refusal> {
-        let bad = |why: &str| Err(Refusal::Bad(why.to_owned()));
+        let bad = |why: &str| Err(Refusal::Invalid(why.to_owned()));
         if self.new_name.is_some() && self.collection.is_none() {
             return bad("--as needs --collection: it renames a single collection");
         }
@@ -110,7 +111,7 @@ pub fn named_backup(
     backup: BackupId,
     request: &RestoreRequest,
 ) -> Result<BackupId, Refusal> {
-    let not = |why: String| Err(Refusal::InTheWay(format!("backup {backup}: {why}")));
+    let not = |why: String| Err(Refusal::Conflict(format!("backup {backup}: {why}")));
     match seen.iter().find(|seen| seen.id == backup) {
         None => Err(Refusal::NotFound(format!("backup {backup} does not exist"))),
         Some(seen) if seen.tombstoned => not("it is being deleted".to_owned()),
@@ -141,7 +142,7 @@ pub fn opens(
     let wanted = complete.map(|(name, _)| name.clone());
     let wanted = wanted.filter(|name| request.collection.as_ref().is_none_or(|one| one == name));
     let may = may_open(contents, &wanted.collect());
-    may.map_err(|why| Refusal::InTheWay(format!("backup {backup}: {why}")))
+    may.map_err(|why| Refusal::Conflict(format!("backup {backup}: {why}")))
 }
 
 /// Chooses the newest backup that has the requested collections.

@@ -429,7 +429,7 @@ pub fn choose_verifier(
         let answer = peer.details.verification.answer.as_ref();
         answer.is_some_and(|answer| answer.stands == VerificationProgress::Working)
     };
-    let mut others = view.peers.iter().filter(|(id, _)| **id != view.us);
+    let mut others = view.peers.iter().filter(|(id, _)| **id != view.local_peer);
     if let Some((id, _)) =
         others.find(|(_, peer)| peer.liveness == Liveness::Alive && working(peer))
     {
@@ -439,8 +439,8 @@ pub fn choose_verifier(
     }
     let alone = view.peers.len() == 1;
     let eligible = view.peers.iter().filter(|(id, peer)| {
-        (alone || **id != view.us)
-            && peer.stays()
+        (alone || **id != view.local_peer)
+            && peer.is_eligible()
             && !is_draining(view, **id)
             && is_stable(view, **id)
             && bytes.is_none_or(|bytes| bytes <= peer.details.verification.room)
@@ -471,11 +471,11 @@ fn is_stable(view: &ClusterView, peer: PeerId) -> bool {
             .transfers
             .iter()
             .any(|t| t.from == peer || t.to == peer);
-        let mut copies = collection
+        let mut replicas = collection
             .shards
             .values()
-            .filter_map(|s| s.copies.get(&peer));
-        !moved && copies.all(|copy| copy.is_active())
+            .filter_map(|s| s.replicas.get(&peer));
+        !moved && replicas.all(|replica| replica.is_active())
     })
 }
 

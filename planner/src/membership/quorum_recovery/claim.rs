@@ -126,8 +126,8 @@ fn advance_claim(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> D
         _ if !mark.begun && !running.is_empty() => wait(Reason::SurvivorsRun(running)),
         Child::Running(_) if !mark.begun => act(Action::Kill, Reason::MayClaimRecovery),
         Child::Stopped => act(Action::StartReinit, Reason::MayClaimRecovery),
-        Child::Resting(why) if mark.begun => wait(Reason::Resting(why.clone())),
-        Child::Resting(_) => act(Action::StartReinit, Reason::MayClaimRecovery),
+        Child::Backoff(why) if mark.begun => wait(Reason::Resting(why.clone())),
+        Child::Backoff(_) => act(Action::StartReinit, Reason::MayClaimRecovery),
         Child::Running(Observed::Known(qdrant)) if qdrant.leads => {
             act(Action::Form, Reason::LeadsItself)
         }
@@ -249,7 +249,7 @@ pub(crate) fn stop_for_claim(
     if let Some(decision) = abandon_expired(settings, memory, seen, label) {
         let state = match seen.child {
             Child::Running(_) => NodeState::Member,
-            Child::Stopped | Child::Resting(_) => NodeState::HoldsData,
+            Child::Stopped | Child::Backoff(_) => NodeState::HoldsData,
         };
         return Some(decision.state(state));
     }

@@ -47,7 +47,7 @@ pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
     match &seen.child {
         Child::Running(Observed::Known(qdrant)) => Some(qdrant.commit),
         // Qdrant would restart from the commit index on disk.
-        Child::Running(Observed::Unknown(_)) | Child::Stopped | Child::Resting(_) => {
+        Child::Running(Observed::Unknown(_)) | Child::Stopped | Child::Backoff(_) => {
             seen.disk.commit
         }
     }

@@ -101,9 +101,11 @@ fn find_sign_of_life(
         let in_dns = listed.is_some_and(|listed| listed.contains(address));
         match seen.peers.get(address) {
             // A survivor that died after the claim may stay in DNS for a while, and must not block the recovery.
-            None | Some(Probe::Silent) => (in_dns && !named.contains(address))
+            None | Some(Probe::Unreachable) => (in_dns && !named.contains(address))
                 .then(|| format!("{address} is listed in DNS but unreachable")),
-            Some(Probe::Opaque(what) | Probe::Unasked(what)) => Some(format!("{address}: {what}")),
+            Some(Probe::Inconclusive(what) | Probe::NotProbed(what)) => {
+                Some(format!("{address}: {what}"))
+            }
             Some(Probe::Task { report, .. }) if report.service != settings.service => {
                 in_dns.then(|| format!("{address} belongs to service {:?}", report.service))
             }

@@ -37,7 +37,7 @@ pub(crate) fn rejoin(
             Action::Kill,
             Reason::Superseded(formed.generation.clone()),
         ),
-        Child::Stopped | Child::Resting(_) => rejoin_through_member(settings, memory, seen, formed),
+        Child::Stopped | Child::Backoff(_) => rejoin_through_member(settings, memory, seen, formed),
     };
     decision.state(NodeState::HoldsData)
 }
@@ -95,7 +95,7 @@ pub(crate) fn decide(
             Action::StartMember,
             Reason::QdrantStopped,
         ),
-        Child::Resting(why) => wait(Reason::Resting(why.clone())),
+        Child::Backoff(why) => wait(Reason::Resting(why.clone())),
         Child::Stopped => rejoin_through_member(settings, memory, seen, &formed),
     };
     let why = "the Raft state on this disk was reset in order to rejoin".to_owned();
@@ -162,7 +162,7 @@ fn rejoin_through_member(
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if let Child::Resting(why) = &seen.child
+    if let Child::Backoff(why) = &seen.child
         && seen.disk.label.as_ref().is_some_and(|s| s.rejoin.is_some())
     {
         return Decision::wait(Phase::RecoveringQuorum, Reason::Resting(why.clone()));

@@ -35,7 +35,7 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
                 return Err(RecordFault::Twice(wanted));
             }
             if !storage_matches_format(manifest.format, file.sha256, file.tree) {
-                return Err(RecordFault::Lies(wanted));
+                return Err(RecordFault::WrongStorage(wanted));
             }
             if file.bytes == 0 {
                 return Err(RecordFault::NoBytes(wanted));
@@ -109,7 +109,7 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
     let all = shards(description).ok_or(CollectionFault::Keys)?;
     let named = present.union(&missing);
     if let Some(unknown) = named.copied().find(|shard| !all.contains(shard)) {
-        return Err(CollectionFault::StrangeShard(unknown));
+        return Err(CollectionFault::UnknownShard(unknown));
     }
     let absent = all
         .difference(&present)
@@ -117,7 +117,7 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
         .find(|shard| !missing.contains(shard));
     match absent {
         None => Ok(()),
-        Some(shard) if entry.complete => Err(CollectionFault::WholeWithout(shard)),
+        Some(shard) if entry.complete => Err(CollectionFault::CompleteWithout(shard)),
         // A reason given for the whole collection accounts for all of its shards.
         Some(_) if entry.missing.iter().any(|m| m.shard.is_none()) => Ok(()),
         Some(shard) => Err(CollectionFault::Unaccounted(shard)),

@@ -26,7 +26,7 @@ pub(super) fn check(plan: &BackupPlan) -> Result<(), RecordFault> {
         let all = shards(description).ok_or_else(|| invalid(CollectionFault::Keys))?;
         let unknown = entry.shards.keys().find(|shard| !all.contains(shard));
         if let Some(unknown) = unknown {
-            return Err(invalid(CollectionFault::StrangeShard(*unknown)));
+            return Err(invalid(CollectionFault::UnknownShard(*unknown)));
         }
         let missing = |shard| {
             let mut all = entry.missing.iter();
@@ -50,7 +50,7 @@ pub(super) fn check_part(part: &PartRecord) -> Result<(), RecordFault> {
         PartOutcome::Taken(taken)
             if !storage_matches_format(part.format, taken.sha256, taken.tree) =>
         {
-            Err(RecordFault::Lies(path()))
+            Err(RecordFault::WrongStorage(path()))
         }
         PartOutcome::Taken(_) | PartOutcome::Failed(_) => Ok(()),
     }

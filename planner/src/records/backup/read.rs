@@ -61,7 +61,7 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
     let record: R =
         serde_json::from_slice(bytes).map_err(|why| RecordFault::Shape(why.to_string()))?;
     if record.backup() != backup {
-        return Err(RecordFault::OtherSet(record.backup()));
+        return Err(RecordFault::OtherBackup(record.backup()));
     }
     if record.place() != path {
         return Err(RecordFault::OtherPlace(record.place()));

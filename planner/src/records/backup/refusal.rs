@@ -50,7 +50,7 @@ pub enum RecordFault {
     Shape(String),
     /// The record names another backup than its folder does.
     #[display("the record belongs to backup {_0}")]
-    OtherSet(BackupId),
+    OtherBackup(BackupId),
     /// The record's contents imply another path.
     #[display("the record belongs at {_0}")]
     OtherPlace(String),
@@ -59,7 +59,7 @@ pub enum RecordFault {
     Empty,
     /// The file has a restic tree where the format requires a file hash, or the reverse.
     #[display("the file {_0} is not stored as the record's format requires")]
-    Lies(String),
+    WrongStorage(String),
     /// The scope is one collection, but the record lists others.
     #[display("the backup covers one collection but lists others")]
     Scope,
@@ -105,10 +105,10 @@ pub enum CollectionFault {
     SecondFile(ShardId),
     /// The record lists a shard that the collection does not have.
     #[display("shard {_0} does not exist in the collection")]
-    StrangeShard(ShardId),
+    UnknownShard(ShardId),
     /// The collection is marked complete, but this shard has no file.
     #[display("it is marked complete but lacks shard {_0}")]
-    WholeWithout(ShardId),
+    CompleteWithout(ShardId),
     /// The collection is marked complete but lists something as missing, or the reverse.
     #[display("its completeness flag contradicts its list of missing shards")]
     Contradiction,

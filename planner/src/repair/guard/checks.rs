@@ -2,7 +2,7 @@
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{ClusterView, Collection, Copy, Peer, Shard, Transfer};
+use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard, Transfer};
 use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
 
@@ -13,7 +13,10 @@ pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
     let released = leaving
         .filter(|order| order.released)
         .map(|order| order.peer);
-    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
+    let active = shard
+        .replicas
+        .iter()
+        .filter(|(_, replica)| replica.is_active());
     active
         .filter(|(peer, _)| Some(**peer) != released)
         .filter_map(|(peer, _)| view.peers.get(peer))
@@ -35,13 +38,14 @@ pub(crate) fn has_replacement_on(
 /// The other Active replicas that can replace the one on `without`. A replica that is missing data only qualifies
 /// if the one on `without` is missing data too.
 pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
-    let lacks = |copy: &Copy| copy.lacks.is_some();
-    let itself = shard.copies.get(&without).is_some_and(lacks);
+    let is_incomplete = |replica: &Replica| replica.missing_data.is_some();
+    let itself = shard.replicas.get(&without).is_some_and(is_incomplete);
     let others = shard
-        .copies
+        .replicas
         .iter()
         .filter(move |(peer, _)| **peer != without);
-    let others = others.filter(move |(_, copy)| copy.is_active() && (itself || !lacks(copy)));
+    let others = others
+        .filter(move |(_, replica)| replica.is_active() && (itself || !is_incomplete(replica)));
     others.map(|(peer, _)| *peer)
 }
 

@@ -3,7 +3,7 @@
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{
-    ClusterView, Collection, Copy, ExtraCopyCount, Peer, Shard, Transfer,
+    ClusterView, Collection, ExtraReplicaCount, Peer, Replica, Shard, Transfer,
 };
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::{
@@ -78,10 +78,11 @@ pub(crate) fn should_abort(
 
 /// Whether the target is shutting down and an eligible peer has the shard, so the new replica would just be dropped.
 fn is_pointless(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
-    let ends = view.peers.get(&transfer.to).is_some_and(Peer::ends);
-    ends && view
-        .shard(shard)
-        .is_some_and(|replica_set| has_replacement_on(view, replica_set, transfer.to, Peer::stays))
+    let stopping = view.peers.get(&transfer.to).is_some_and(Peer::is_stopping);
+    stopping
+        && view.shard(shard).is_some_and(|replica_set| {
+            has_replacement_on(view, replica_set, transfer.to, Peer::is_eligible)
+        })
 }
 
 /// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
@@ -102,7 +103,7 @@ pub(super) fn may_drop(
 ) -> Result<(), Refusal> {
     let collection = readable(view, &shard.collection)?;
     let replica_set = known_shard(collection, shard)?;
-    if !replica_set.copies.contains_key(&peer) {
+    if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
     no_transfer(collection, shard, peer)?;
@@ -114,7 +115,10 @@ pub(super) fn may_drop(
         Liveness::Dead { lasted, .. } => {
             // If all remaining replicas are missing data, wait in case the only complete one comes back.
             let left = settings.lost_copy_timeout.saturating_sub(*lasted);
-            let active = replica_set.copies.get(&peer).is_some_and(Copy::is_active);
+            let active = replica_set
+                .replicas
+                .get(&peer)
+                .is_some_and(Replica::is_active);
             match active
                 && !left.is_zero()
                 && !has_replacement_on(view, replica_set, peer, |other| !other.details.ending)
@@ -124,14 +128,14 @@ pub(super) fn may_drop(
             }
         }
         Liveness::Alive if listed.details.ending => {
-            match has_replacement_on(view, replica_set, peer, Peer::stays) {
+            match has_replacement_on(view, replica_set, peer, Peer::is_eligible) {
                 true => Ok(()),
                 false => Err(Refusal::LastCopy(shard.clone())),
             }
         }
         Liveness::Alive if listed.leaving => {
             let rest = replacement_peers(replica_set, peer)
-                .filter(|p| stays(view, *p))
+                .filter(|p| is_eligible(view, *p))
                 .count();
             match rest >= min_remaining_replicas(reported_factor(view, &shard.collection)?, view) {
                 true => Ok(()),
@@ -153,25 +157,31 @@ fn may_drop_extra(
     view: &ClusterView,
     shard: &ShardRef,
     replica_set: &Shard,
-    extra: &ExtraCopyCount,
+    extra: &ExtraReplicaCount,
 ) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
     no_transfer_anywhere(view)?;
-    if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.stays()) {
+    if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.is_eligible()) {
         return Err(Refusal::Unsettled(*other));
     }
-    let complete = |(holder, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *holder);
-    if !replica_set.copies.iter().all(complete) {
+    let complete =
+        |(holder, replica): (&PeerId, &Replica)| replica.is_active() && is_eligible(view, *holder);
+    if !replica_set.replicas.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
     // Check the marks too: a replica stays marked for missed writes even after later writes hide the gap.
-    if !extra.agree(replica_set) || replica_set.copies.values().any(|copy| copy.lacks.is_some()) {
+    if !extra.agree(replica_set)
+        || replica_set
+            .replicas
+            .values()
+            .any(|replica| replica.missing_data.is_some())
+    {
         return Err(Refusal::NotCompared(shard.clone()));
     }
     let wanted = desired_replicas(reported_factor(view, &shard.collection)?, view.peers.len());
-    match replica_set.copies.len() > wanted.max(1) {
+    match replica_set.replicas.len() > wanted.max(1) {
         true => Ok(()),
         false => Err(Refusal::StillWanted(shard.clone())),
     }
@@ -200,12 +210,12 @@ pub(super) fn may_replicate(
 ) -> Result<(), Refusal> {
     let replica_set = transferable(view, shard, from, to)?;
     may_transfer(view, shard, from, to)?;
-    if let Some(copy) = replica_set.copies.get(&to) {
+    if let Some(replica) = replica_set.replicas.get(&to) {
         // The transfer overwrites the existing replica.
-        if copy.is_active() {
+        if replica.is_active() {
             return may_rebuild(settings, view, shard, replica_set, (from, to));
         }
-        let left = settings.resync_timeout.saturating_sub(copy.unwell);
+        let left = settings.resync_timeout.saturating_sub(replica.inactive_for);
         if !left.is_zero() {
             return Err(Refusal::TooSoon { left });
         }
@@ -223,20 +233,30 @@ fn may_rebuild(
     (from, to): (PeerId, PeerId),
 ) -> Result<(), Refusal> {
     no_transfer_anywhere(view)?;
-    let lacks = |peer| replica_set.copies.get(&peer).and_then(|copy| copy.lacks);
-    if !lacks(to).is_some_and(MissingData::is_proven) {
+    let missing_data = |peer| {
+        replica_set
+            .replicas
+            .get(&peer)
+            .and_then(|replica| replica.missing_data)
+    };
+    if !missing_data(to).is_some_and(MissingData::is_proven) {
         return Err(Refusal::Target(to));
     }
-    if lacks(from).is_some() {
+    if missing_data(from).is_some() {
         return Err(Refusal::Outdone(from));
     }
     if view.age > settings.fresh {
         return Err(Refusal::Stale(view.age));
     }
-    let eligible = view.peers.values().filter(|peer| peer.stays()).count();
+    let eligible = view
+        .peers
+        .values()
+        .filter(|peer| peer.is_eligible())
+        .count();
     let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
-    let intact = |(peer, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *peer);
-    match replica_set.copies.len() >= wanted && replica_set.copies.iter().all(intact) {
+    let intact =
+        |(peer, replica): (&PeerId, &Replica)| replica.is_active() && is_eligible(view, *peer);
+    match replica_set.replicas.len() >= wanted && replica_set.replicas.iter().all(intact) {
         true => Ok(()),
         false => Err(Refusal::NotWhole(shard.clone())),
     }
@@ -256,11 +276,11 @@ pub(super) fn may_move(
     }
     no_transfer_anywhere(view)?;
     let replica_set = transferable(view, shard, from, to)?;
-    if replica_set.copies.contains_key(&to) {
+    if replica_set.replicas.contains_key(&to) {
         return Err(Refusal::Target(to));
     }
     // The source is already shutting down, so task protection no longer matters.
-    if view.peers.get(&from).is_some_and(Peer::ends) {
+    if view.peers.get(&from).is_some_and(Peer::is_stopping) {
         return Ok(());
     }
     if !safe(view, from, to, replica_set) {
@@ -313,14 +333,14 @@ fn transferable<'a>(
 ) -> Result<&'a Shard, Refusal> {
     let collection = readable(view, &shard.collection)?;
     let replica_set = known_shard(collection, shard)?;
-    let source = replica_set.copies.get(&from);
-    if !view.alive(from) || !source.is_some_and(|copy| copy.is_active()) {
+    let source = replica_set.replicas.get(&from);
+    if !view.alive(from) || !source.is_some_and(|replica| replica.is_active()) {
         return Err(Refusal::Source(from));
     }
     if replica_set.has_better_replica(view, from) {
         return Err(Refusal::Outdone(from));
     }
-    if !stays(view, to) || from == to {
+    if !is_eligible(view, to) || from == to {
         return Err(Refusal::Target(to));
     }
     let disk = view.peers.get(&to).and_then(|peer| peer.disk);
@@ -345,6 +365,6 @@ fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Resul
     transfer.map_or(Ok(()), |t| Err(transfer_refusal(&shard.collection, t)))
 }
 
-fn stays(view: &ClusterView, peer: PeerId) -> bool {
-    view.peers.get(&peer).is_some_and(|peer| peer.stays())
+fn is_eligible(view: &ClusterView, peer: PeerId) -> bool {
+    view.peers.get(&peer).is_some_and(|peer| peer.is_eligible())
 }

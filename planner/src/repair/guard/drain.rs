@@ -22,7 +22,7 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     }
     let peer = leaving.peer;
     let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !member.stays() || member.task.as_ref() != Some(&leaving.task) {
+    if !member.is_eligible() || member.task.as_ref() != Some(&leaving.task) {
         return Err(Refusal::Target(peer));
     }
     reason(view, leaving, member)?;
@@ -37,7 +37,7 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    let eligible = view.peers.values().filter(|p| p.stays()).count();
+    let eligible = view.peers.values().filter(|p| p.is_eligible()).count();
     for (name, collection) in view.known() {
         if collection.resharding {
             return Err(Refusal::Resharding(name.clone()));
@@ -50,20 +50,20 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
                 collection: name.clone(),
                 shard: *id,
             };
-            if view.losses.contains(&short) && !shard.copies.contains_key(&peer) {
+            if view.losses.contains(&short) && !shard.replicas.contains_key(&peer) {
                 continue;
             }
             // Another step replaces the replicas on unresponsive peers. A peer that hangs forever must not block the
             // draining of all other tasks.
             let health = ShardHealth::of(view, shard);
-            let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::stays);
+            let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
             let healthy = health.healthy.iter().filter(staying).count();
             if healthy < desired_replicas(collection.factor, eligible) {
                 return Err(Refusal::NotWhole(short));
             }
             let kept =
                 min_remaining_replicas(collection.factor, view).min(eligible.saturating_sub(1));
-            if shard.copies.contains_key(&peer) && healthy <= kept {
+            if shard.replicas.contains_key(&peer) && healthy <= kept {
                 target(view, peer, shard)?;
             }
         }
@@ -78,8 +78,8 @@ fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal
         .iter()
         .filter(|(id, p)| {
             **id != from
-                && p.stays()
-                && !shard.copies.contains_key(id)
+                && p.is_eligible()
+                && !shard.replicas.contains_key(id)
                 && has_room_for(p.disk, shard)
         })
         .peekable();
@@ -96,9 +96,12 @@ fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal
 /// the shard's other replicas are all on protected tasks. A single-task service has no alternative, so it is exempt.
 pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) -> bool {
     let held = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_protected);
-    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
-    let stays = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::stays);
-    let others = active.map(|(peer, _)| peer).filter(stays);
+    let active = shard
+        .replicas
+        .iter()
+        .filter(|(_, replica)| replica.is_active());
+    let is_eligible = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
+    let others = active.map(|(peer, _)| peer).filter(is_eligible);
     let mut others = others.filter(|peer| **peer != from).peekable();
     let alone = view.limit() == Some(1);
     !held(&from) || held(&to) || alone || (others.peek().is_some() && others.all(held))
@@ -126,7 +129,7 @@ pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
     let old = service.is_outdated(&peer.details) == Some(true);
     let refused = peer.details.protection == Some(Protection::Blocked);
-    (service.full && old) || (refused && (old || !service.told))
+    (service.at_capacity && old) || (refused && (old || !service.from_ecs))
 }
 
 /// Whether enough tasks remain without this one. That is normally the desired count. If a task must stop before its
@@ -140,9 +143,9 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
         DrainReason::Blocked => {
             // If the only evidence is rejected protection requests, the desired count may be lower than it appears,
             // so no replica may be sacrificed.
-            let fewer = usize::from(view.service.full);
-            let copies = largest_factor(view).saturating_sub(fewer);
-            others >= copies.max(MIN_REMAINING_TASKS)
+            let fewer = usize::from(view.service.at_capacity);
+            let replicas = largest_factor(view).saturating_sub(fewer);
+            others >= replicas.max(MIN_REMAINING_TASKS)
         }
     }
 }
@@ -176,7 +179,7 @@ pub(crate) fn obsolete_drain(
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
         // The task cannot be drained now, and its order blocks the draining of other tasks.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
-            if lasted >= settings.patience =>
+            if lasted >= settings.grace_period =>
         {
             return Some(Purpose::PeerSilent);
         }

@@ -44,7 +44,7 @@ pub(super) fn readable(view: &ClusterView) -> Result<(), Refusal> {
 /// the new one, failed. A single-peer cluster may always admit a second peer.
 fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let leaves = view.service.orders.leaving.as_ref();
-    let waits = view.service.outside.get(task).is_some_and(joins);
+    let waits = view.service.waiting_tasks.get(task).is_some_and(joins);
     if !waits || leaves.is_some_and(|leaving| leaving.task == *task) {
         return Err(Refusal::NotWaiting(task.clone()));
     }
@@ -72,8 +72,8 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
         return Err(Refusal::StillListed(*other));
     }
     for shard in shards_on(view, *peer) {
-        let copies = view.shard(&shard).ok_or(Refusal::NotThere)?;
-        if !has_replacement_on(view, copies, *peer, Peer::stays) {
+        let replicas = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        if !has_replacement_on(view, replicas, *peer, Peer::is_eligible) {
             return Err(Refusal::LastCopy(shard));
         }
     }
@@ -95,7 +95,12 @@ pub(crate) fn joins(task: &WaitingTask) -> bool {
 /// The number of peers that hold data or are ready, and the total number of Raft members.
 pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
     let shards = view.known().flat_map(|(_, c)| c.shards.values());
-    let active = shards.flat_map(|shard| shard.copies.iter().filter(|(_, copy)| copy.is_active()));
+    let active = shards.flat_map(|shard| {
+        shard
+            .replicas
+            .iter()
+            .filter(|(_, replica)| replica.is_active())
+    });
     let holders: BTreeSet<PeerId> = active.map(|(peer, _)| *peer).collect();
     let peers = view.peers.iter();
     let settled = peers.filter(|(id, peer)| peer.is_settled(holders.contains(id)));
@@ -105,14 +110,14 @@ pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
 /// At most one task above the desired count may be ready. That extra task makes ECS stop another one, and ECS must
 /// not pick the new task itself.
 fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
-    let waits = |peer: &Peer| peer.stays() && !peer.details.ready;
+    let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
     let found = view.peer_of(task).map(|(_, peer)| peer);
     let Some(peer) = found.filter(|peer| waits(peer)) else {
         return Err(Refusal::NotWaiting(task.clone()));
     };
     let ready = view.ready_tasks();
-    if let Some((peer, copies)) = only_one_holds(view, task) {
-        return Err(Refusal::Holds(peer, copies));
+    if let Some((peer, replicas)) = only_one_holds(view, task) {
+        return Err(Refusal::Holds(peer, replicas));
     }
     match view.limit() {
         Some(wanted) if ready > wanted => Err(Refusal::EnoughReady { ready, wanted }),

@@ -50,8 +50,8 @@ pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
     let alive = voters()
         .filter(|(_, p)| p.liveness == Liveness::Alive)
         .count();
-    let stays = voters().any(|(_, p)| p.stays());
-    match stays && alive * 2 > voters().count() {
+    let any_eligible = voters().any(|(_, p)| p.is_eligible());
+    match any_eligible && alive * 2 > voters().count() {
         true => Ok(()),
         false => Err(Refusal::Voters),
     }
@@ -149,13 +149,13 @@ pub(crate) fn is_permanently_lost(
     peer: PeerId,
 ) -> Result<(), Refusal> {
     let replica_set = known_shard(readable(view, &shard.collection)?, shard)?;
-    if !replica_set.copies.contains_key(&peer) {
+    if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
     let active = replica_set
-        .copies
+        .replicas
         .iter()
-        .filter(|(_, copy)| copy.is_active());
+        .filter(|(_, replica)| replica.is_active());
     for holder in active.map(|(holder, _)| *holder).chain([peer]) {
         match view.liveness(holder) {
             Some(Liveness::Dead { lasted, .. }) => {
@@ -183,7 +183,7 @@ pub(crate) fn is_permanently_lost(
 /// The peer, if it is a Raft member and dead.
 fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     match view.peers.get(&peer) {
-        Some(member) if peer != view.us && member.liveness.is_dead() => Ok(member),
+        Some(member) if peer != view.local_peer && member.liveness.is_dead() => Ok(member),
         _ => Err(not_dead(view, peer)),
     }
 }
@@ -192,7 +192,7 @@ pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Re
     no_conflicting_operation(view, peer)?;
     match shards_on(view, peer).count() {
         0 => Ok(()),
-        copies => Err(Refusal::Holds(peer, copies)),
+        replicas => Err(Refusal::Holds(peer, replicas)),
     }
 }
 
@@ -218,7 +218,7 @@ pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Resu
 pub(crate) fn shards_on(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
     view.known().flat_map(move |(name, collection)| {
         let held = collection.shards.iter();
-        let held = held.filter(move |(_, shard)| shard.copies.contains_key(&peer));
+        let held = held.filter(move |(_, shard)| shard.replicas.contains_key(&peer));
         held.map(|(shard, _)| ShardRef {
             collection: name.clone(),
             shard: *shard,

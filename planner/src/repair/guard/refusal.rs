@@ -175,7 +175,7 @@ impl fmt::Display for Refusal {
                     "the replicas of {shard} have not been verified as identical"
                 )
             }
-            Self::Holds(peer, copies) => write!(f, "peer {peer} still holds {copies} replicas"),
+            Self::Holds(peer, replicas) => write!(f, "peer {peer} still holds {replicas} replicas"),
             Self::Unsettled(peer) => write!(
                 f,
                 "peer {peer} is unavailable or about to leave the cluster"

@@ -4,7 +4,7 @@ use super::checks::{known_shard, readable, transfer_refusal};
 use super::{Refusal, changes_allowed};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::cluster_view::{ClusterView, Copy, Peer};
+use crate::repair::cluster_view::{ClusterView, Peer, Replica};
 use crate::repair::missing_writes::MissingData;
 
 /// Checks that outvoted points on `to` may be overwritten with their values from `from`.
@@ -23,16 +23,16 @@ pub fn may_rewrite(
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
     let collection = readable(view, &shard.collection)?;
-    let replicas = &known_shard(collection, shard)?.copies;
+    let replicas = &known_shard(collection, shard)?.replicas;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
         return Err(transfer_refusal(&shard.collection, transfer));
     }
-    let intact = |(peer, replica): (&PeerId, &Copy)| {
+    let intact = |(peer, replica): (&PeerId, &Replica)| {
         replica.is_active()
-            && replica.lacks != Some(MissingData::Writes)
+            && replica.missing_data != Some(MissingData::Writes)
             // A drain waits for the mark to clear, so the rewrite must not wait for the drain.
             && view.alive(*peer)
-            && !view.peers.get(peer).is_some_and(Peer::ends)
+            && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };
     if replicas.len() < 3 || !replicas.iter().all(intact) {
         return Err(Refusal::NotWhole(shard.clone()));
@@ -40,11 +40,11 @@ pub fn may_rewrite(
     if replicas
         .get(&from)
         .ok_or(Refusal::Source(from))?
-        .lacks
+        .missing_data
         .is_some()
     {
         return Err(Refusal::Outdone(from));
     }
-    let marked = replicas.get(&to).and_then(|replica| replica.lacks);
+    let marked = replicas.get(&to).and_then(|replica| replica.missing_data);
     marked.map(drop).ok_or(Refusal::Target(to))
 }

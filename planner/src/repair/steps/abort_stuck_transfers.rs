@@ -18,7 +18,7 @@ pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
             let purpose = match transfer {
                 t if away(builder.settings, view, t.from) => Purpose::SourceDead,
                 t if away(builder.settings, view, t.to) => Purpose::TargetDead,
-                t if view.peers.get(&t.to).is_some_and(Peer::ends) => Purpose::TargetEnds,
+                t if view.peers.get(&t.to).is_some_and(Peer::is_stopping) => Purpose::TargetEnds,
                 t => Purpose::Stalled(t.stalled),
             };
             let action = RepairAction::AbortTransfer {

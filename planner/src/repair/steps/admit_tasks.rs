@@ -35,7 +35,7 @@ pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
 fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
     let (view, settings) = (builder.view, builder.settings);
     let peer = view.peer_of(&grant.task).map(|(_, peer)| peer);
-    let outside = view.service.outside.get(&grant.task);
+    let outside = view.service.waiting_tasks.get(&grant.task);
     let (used, fits) = match grant.kind {
         GrantKind::Join => (
             peer.is_some_and(|peer| peer.voter),
@@ -43,7 +43,7 @@ fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose>
         ),
         GrantKind::Serve => (
             peer.is_some_and(|peer| peer.details.ready),
-            outside.is_none() && peer.is_none_or(|peer| peer.stays()),
+            outside.is_none() && peer.is_none_or(|peer| peer.is_eligible()),
         ),
         // A task that has quarantined its data is no longer a member, and its old peer id never returns.
         GrantKind::Quarantine => {
@@ -69,10 +69,14 @@ pub(crate) fn admit_next_task(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let mut zones: BTreeMap<Option<&Zone>, usize> = BTreeMap::new();
-    for peer in view.peers.values().filter(|peer| peer.stays()) {
+    for peer in view.peers.values().filter(|peer| peer.is_eligible()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
-    let waiting = view.service.outside.iter().filter(|(_, task)| joins(task));
+    let waiting = view
+        .service
+        .waiting_tasks
+        .iter()
+        .filter(|(_, task)| joins(task));
     let mut waiting: Vec<_> = waiting
         .map(|(id, task)| (zones.get(&task.zone.as_ref()).copied().unwrap_or(0), id))
         .collect();
@@ -114,15 +118,15 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let waiting = view.peers.iter();
-    let waiting = waiting.filter(|(_, peer)| peer.stays() && !peer.details.ready);
+    let waiting = waiting.filter(|(_, peer)| peer.is_eligible() && !peer.details.ready);
     let mut waiting: Vec<(bool, &TaskId)> = waiting
         .filter_map(|(id, peer)| {
-            let copies = builder
+            let replicas = builder
                 .facts
                 .eligible
                 .get(id)
-                .map_or(0, |candidate| candidate.copies);
-            Some((copies == 0, peer.task.as_ref()?))
+                .map_or(0, |candidate| candidate.replicas);
+            Some((replicas == 0, peer.task.as_ref()?))
         })
         .collect();
     if waiting.is_empty() {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::cluster_view::{Collection, Copy, Shard};
+use crate::repair::cluster_view::{Collection, Replica, Shard};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
 use crate::repair::placement::has_room_for;
 use crate::repair::plan_builder::PlanBuilder;
@@ -98,10 +98,10 @@ fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName
     for eligible in order.values_mut() {
         eligible.sort_by_cached_key(|candidate| {
             let in_collection = name.map_or(0, |name| facts.of_collection(name, candidate.peer));
-            let (copies, bytes) = (u64::from(candidate.copies), candidate.bytes);
+            let (replicas, bytes) = (u64::from(candidate.replicas), candidate.bytes);
             let load = match rule {
-                Rule::Collection | Rule::Count => (copies, bytes),
-                Rule::Bytes => (bytes, copies),
+                Rule::Collection | Rule::Count => (replicas, bytes),
+                Rule::Bytes => (bytes, replicas),
             };
             (in_collection, load, candidate.peer)
         });
@@ -126,7 +126,7 @@ fn offers_of<'a>(
         }
         let crowd = crowd(builder.view, shard, None);
         let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
-        for (peer, copy) in &shard.copies {
+        for (peer, replica) in &shard.replicas {
             let Some(from) = builder.facts.eligible.get(peer) else {
                 continue;
             };
@@ -136,7 +136,7 @@ fn offers_of<'a>(
                     continue;
                 }
                 if let Some((to, gain, purpose)) =
-                    target(builder, rule, name, shard, copy, from, eligible)
+                    target(builder, rule, name, shard, replica, from, eligible)
                 {
                     offers.push(Offer {
                         gain,
@@ -158,7 +158,7 @@ fn target(
     rule: Rule,
     name: &CollectionName,
     shard: &Shard,
-    copy: &Copy,
+    replica: &Replica,
     from: &PeerLoad<'_>,
     eligible: &[PeerLoad<'_>],
 ) -> Option<(PeerId, u64, Purpose)> {
@@ -169,16 +169,16 @@ fn target(
         // The peers are sorted by load: if this one is too loaded, so are all that follow.
         let enough = match rule {
             Rule::Collection => on_target + 2 <= on_source,
-            Rule::Count => to.copies + 2 <= from.copies,
+            Rule::Count => to.replicas + 2 <= from.replicas,
             Rule::Bytes => bytes_apart(builder, from, to),
         };
         if !enough {
             return None;
         }
-        if shard.copies.contains_key(&to.peer) || !has_room_for(to.disk, shard) {
+        if shard.replicas.contains_key(&to.peer) || !has_room_for(to.disk, shard) {
             continue;
         }
-        let bytes = copy.bytes.unwrap_or(0);
+        let bytes = replica.bytes.unwrap_or(0);
         let keeps_collection = on_target < on_source;
         let (gain, purpose) = match rule {
             Rule::Collection => (
@@ -186,12 +186,12 @@ fn target(
                 Purpose::EvenCollection(on_source, on_target),
             ),
             Rule::Count if keeps_collection => (
-                u64::from(from.copies - to.copies),
-                Purpose::EvenCount(from.copies, to.copies),
+                u64::from(from.replicas - to.replicas),
+                Purpose::EvenCount(from.replicas, to.replicas),
             ),
             Rule::Bytes
                 if keeps_collection
-                    && to.copies < from.copies
+                    && to.replicas < from.replicas
                     && bytes > 0
                     && bytes < from.bytes - to.bytes =>
             {

@@ -23,7 +23,7 @@ pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     };
     let is_member = view.peers.contains_key(&leaving.peer);
-    let seen = is_member || view.service.outside.contains_key(&leaving.task);
+    let seen = is_member || view.service.waiting_tasks.contains_key(&leaving.task);
     let (age, unseen) = builder.memory.leaving();
     let obsolete_drain = obsolete_drain(builder.settings, view, &leaving);
     let end = obsolete_drain.or(match leaving.released {
@@ -48,10 +48,10 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     let staying: Vec<(PeerId, &Peer)> = view
         .peers
         .iter()
-        .filter(|(_, p)| p.stays() && p.task.is_some() && p.details.revision.is_some())
+        .filter(|(_, p)| p.is_eligible() && p.task.is_some() && p.details.revision.is_some())
         .map(|(id, p)| (*id, p))
         .collect();
-    let live = view.peers.values().filter(|p| p.stays()).count();
+    let live = view.peers.values().filter(|p| p.is_eligible()).count();
     let old = |p: &Peer| service.is_outdated(&p.details) == Some(true);
     let too_many = view.limit().is_some_and(|limit| live > limit);
     let any_old = staying.iter().any(|(_, p)| old(p));
@@ -79,7 +79,7 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
             .collect();
         // A task's protection status is only as recent as its last request to ECS.
         let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.blocked());
-        if !service.full && !left.is_zero() {
+        if !service.at_capacity && !left.is_zero() {
             if !blocked.is_empty() {
                 builder.wait(Waiting::Blocked { left });
             }
@@ -88,13 +88,17 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
         (DrainReason::Blocked, blocked)
     };
     let mut zones: BTreeMap<Option<&Zone>, usize> = BTreeMap::new();
-    for peer in view.peers.values().filter(|peer| peer.stays()) {
+    for peer in view.peers.values().filter(|peer| peer.is_eligible()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
     // On scale-in ECS stops any task, so drain the youngest, which holds the least data. If ECS started an extra task
     // by itself (Fargate task retirement) or did not stop a drained one, it wants to replace an old task instead.
     let kept = builder.memory.not_stopped_by_ecs();
-    let replaces = !kept.is_empty() || view.peers.values().any(|p| p.stays() && !p.details.ready);
+    let replaces = !kept.is_empty()
+        || view
+            .peers
+            .values()
+            .any(|p| p.is_eligible() && !p.details.ready);
     let oldest_first = why == DrainReason::Surplus && replaces;
     let mut candidates: Vec<_> = candidates
         .into_iter()
@@ -102,7 +106,7 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
             let zone = zones.get(&p.zone.as_ref()).copied().unwrap_or(0);
             let key = (
                 kept.iter().position(|task| p.task.as_ref() == Some(task)),
-                id == view.us,
+                id == view.local_peer,
                 // Prefer ready tasks, because ECS stops healthy ones.
                 !p.details.ready,
                 Reverse(zone),
@@ -131,9 +135,9 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
 /// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one
 /// at a time, so the next one waits for that.
 fn replacement_pending(view: &ClusterView) -> bool {
-    let mut outside = view.service.outside.values();
+    let mut outside = view.service.waiting_tasks.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));
-    let peers = || view.peers.values().filter(|peer| peer.stays());
+    let peers = || view.peers.values().filter(|peer| peer.is_eligible());
     let missing = view.limit().is_some_and(|limit| peers().count() < limit);
     newer || missing || peers().any(|peer| !peer.details.ready)
 }

@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let extra = &view.service.extra;
-    if extra.is_empty() || builder.drain_pending() || !view.peers.values().all(Peer::stays) {
+    if extra.is_empty() || builder.drain_pending() || !view.peers.values().all(Peer::is_eligible) {
         return false;
     }
     let complete = extra.iter().filter_map(|(name, extra)| {
@@ -31,7 +31,7 @@ pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let stable_for = builder.memory.away().min(DAY).max(stable_for);
     let left = stable_for.saturating_sub(builder.memory.steady());
     if !left.is_zero() || (same.is_empty() && !unclear.is_empty()) {
-        builder.wait(Waiting::ExtraCopies { left });
+        builder.wait(Waiting::ExtraReplicas { left });
         return false;
     }
     let mut same = same.into_iter();

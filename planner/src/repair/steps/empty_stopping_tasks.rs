@@ -12,11 +12,11 @@ use crate::repair::waiting::Waiting;
 pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let ending = || {
-        let peers = view.peers.iter().filter(|(_, member)| member.ends());
+        let peers = view.peers.iter().filter(|(_, member)| member.is_stopping());
         peers.map(|(peer, _)| *peer)
     };
-    let others = ending().filter(|peer| *peer != view.us);
-    let ourselves = ending().filter(|peer| *peer == view.us);
+    let others = ending().filter(|peer| *peer != view.local_peer);
+    let ourselves = ending().filter(|peer| *peer == view.local_peer);
     others.chain(ourselves).any(|peer| clear(builder, peer))
 }
 

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::cluster_view::{Collection, Copy, Shard};
+use crate::repair::cluster_view::{Collection, Replica, Shard};
 use crate::repair::placement::{places, sources};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
@@ -49,8 +49,9 @@ pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
         for (id, shard) in &collection.shards {
-            let lacks = |(peer, copy): (&PeerId, &Copy)| Some((*peer, copy.lacks?));
-            let proven = shard.copies.iter().filter_map(lacks);
+            let missing_data =
+                |(peer, replica): (&PeerId, &Replica)| Some((*peer, replica.missing_data?));
+            let proven = shard.replicas.iter().filter_map(missing_data);
             for (to, lack) in proven.filter(|(_, lack)| lack.is_proven()) {
                 let healthy = ShardHealth::of(view, shard).healthy;
                 let sources = sources(view, shard, &healthy, to);
@@ -188,18 +189,18 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
         return false;
     }
     for to in &degraded.health.recovering {
-        let unwell = degraded
+        let inactive_for = degraded
             .shard
-            .copies
+            .replicas
             .get(to)
-            .map_or(Duration::ZERO, |c| c.unwell);
+            .map_or(Duration::ZERO, |c| c.inactive_for);
         builder.wait(Waiting::Recovering {
             shard: degraded.name.clone(),
             peer: *to,
-            unwell,
+            inactive_for,
         });
         let takes = builder.facts.eligible.contains_key(to);
-        if unwell < builder.settings.resync_timeout || !takes {
+        if inactive_for < builder.settings.resync_timeout || !takes {
             continue;
         }
         for from in sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
@@ -211,7 +212,7 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
                 from,
                 to: *to,
             };
-            if builder.offer(action, Purpose::NotRecovering(unwell)) {
+            if builder.offer(action, Purpose::NotRecovering(inactive_for)) {
                 return true;
             }
         }

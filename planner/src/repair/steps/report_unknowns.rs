@@ -31,11 +31,11 @@ pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
             }
             Liveness::Alive | Liveness::Dead { .. } => {}
             liveness => {
-                let copies = builder.facts.on_other_peers.get(peer).map_or(0, Vec::len);
+                let replicas = builder.facts.on_other_peers.get(peer).map_or(0, Vec::len);
                 builder.wait(Waiting::Peer {
                     peer: *peer,
                     liveness: liveness.clone(),
-                    copies,
+                    replicas,
                 });
             }
         }
@@ -45,7 +45,7 @@ pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
         .filter(|(peer, _)| !view.peers.contains_key(peer))
         .map(|(peer, shards)| Waiting::Unlisted {
             peer: *peer,
-            copies: shards.len(),
+            replicas: shards.len(),
         })
         .collect();
     builder.waiting.extend(unlisted);

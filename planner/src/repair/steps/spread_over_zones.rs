@@ -32,7 +32,7 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
         for (id, shard) in &collection.shards {
             let crowd = crowd(view, shard, None);
             let most = crowd.iter().filter(|(zone, _)| zone.is_some());
-            let most = most.map(|(_, copies)| *copies).max().unwrap_or(0);
+            let most = most.map(|(_, replicas)| *replicas).max().unwrap_or(0);
             let of = |zone: &Zone| crowd.get(&Some(zone)).copied().unwrap_or(0);
             if !zones.iter().any(|zone| of(zone) + 2 <= most) {
                 continue;
@@ -80,12 +80,12 @@ fn spread(
             })
         })
         .collect();
-    let most = shard.copies.keys().map(|peer| of(zone(*peer))).max();
+    let most = shard.replicas.keys().map(|peer| of(zone(*peer))).max();
     let could_take = builder.facts.eligible.iter().any(|(peer, candidate)| {
         let emptier = candidate
             .zone
             .is_some_and(|zone| Some(of(Some(zone)) + 2) <= most);
-        emptier && !shard.copies.contains_key(peer)
+        emptier && !shard.replicas.contains_key(peer)
     });
     if moves.is_empty() && could_take {
         builder.wait(Waiting::NoPlace(name.clone()));
@@ -104,7 +104,7 @@ pub(super) fn crowded_first(
     crowd: &BTreeMap<Option<&Zone>, u32>,
 ) -> Vec<PeerId> {
     let zone = |peer: PeerId| builder.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
-    let mut holders: Vec<PeerId> = shard.copies.keys().copied().collect();
+    let mut holders: Vec<PeerId> = shard.replicas.keys().copied().collect();
     holders.sort_by_key(|peer| {
         let crowd = crowd.get(&zone(*peer)).copied().unwrap_or(0);
         let load = load(builder, &name.collection, *peer);
@@ -115,6 +115,11 @@ pub(super) fn crowded_first(
 
 fn load(builder: &PlanBuilder<'_>, collection: &CollectionName, peer: PeerId) -> (u32, u32, u64) {
     let candidate = builder.facts.eligible.get(&peer);
-    let (copies, bytes) = candidate.map_or((0, 0), |candidate| (candidate.copies, candidate.bytes));
-    (builder.facts.of_collection(collection, peer), copies, bytes)
+    let (replicas, bytes) =
+        candidate.map_or((0, 0), |candidate| (candidate.replicas, candidate.bytes));
+    (
+        builder.facts.of_collection(collection, peer),
+        replicas,
+        bytes,
+    )
 }

@@ -134,7 +134,7 @@ impl SharedShutdown {
         let silent = qdrant.peers.iter().copied();
         let silent = silent.filter(|peer| *peer != us && !others.contains_key(peer));
         self.silent = count(&self.silent, silent, passed);
-        let doubt = |probe: &Probe| matches!(probe, Probe::Opaque(_) | Probe::Unasked(_));
+        let doubt = |probe: &Probe| matches!(probe, Probe::Inconclusive(_) | Probe::NotProbed(_));
         let grace_period = match seen.peers.values().any(doubt) {
             true => short_wait(settings) * GRACE_WAITS_IN_DOUBT,
             false => grace_period,

@@ -2,7 +2,7 @@ use planner::records::ControllerOrders;
 
 use super::*;
 
-impl Default for Agreed {
+impl Default for CommittedState {
     fn default() -> Self {
         Self {
             collections: Observed::Known(BTreeMap::new()),
@@ -26,7 +26,7 @@ fn surveyed_beside(cluster: &str, losses: &[ShardRef]) -> Collection {
         replication_factor: 3,
         write_consistency_factor: 1,
     };
-    let clocks = Clocks::default();
+    let clocks = Timers::default();
     let mut running = clocks.run(Duration::ZERO);
     let losses = losses.iter().cloned().collect();
     let name = CollectionName::from("c");
@@ -42,13 +42,13 @@ fn lost(collection: &str, shard: u32) -> ShardRef {
 
 pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
     ClusterView {
-        us: PeerId(1),
+        local_peer: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
         wanted_tasks: None,
         peers: [(
             PeerId(1),
-            crate::runtime::cluster::ourselves(&"t".into(), None, "", NodeDetails::default()),
+            crate::runtime::cluster::local_peer(&"t".into(), None, "", NodeDetails::default()),
         )]
         .into(),
         age: Duration::ZERO,
@@ -67,12 +67,12 @@ fn an_unknown_replica_state_is_not_active() {
                 "remote_shards":[],"shard_transfers":[]}"#,
     );
     let state = |shard| {
-        parsed.shards[&ShardId(shard)].copies[&PeerId(1)]
+        parsed.shards[&ShardId(shard)].replicas[&PeerId(1)]
             .state
             .clone()
     };
-    assert_eq!(state(1), CopyState::Active);
-    assert!(matches!(state(0), CopyState::Other(name) if name.contains("FutureState")));
+    assert_eq!(state(1), ReplicaState::Active);
+    assert!(matches!(state(0), ReplicaState::Other(name) if name.contains("FutureState")));
 }
 
 #[test]
@@ -120,8 +120,8 @@ const ONE_OF_TWO: &str = r#"{"peer_id":1,"shard_count":2,
 fn a_shard_without_replicas_is_detected_although_qdrant_does_not_list_it() {
     let parsed = surveyed(ONE_OF_TWO);
     assert_eq!(parsed.shards.len(), 2);
-    assert!(parsed.shards[&ShardId(0)].copies.is_empty());
-    assert_eq!(parsed.shards[&ShardId(1)].copies.len(), 1);
+    assert!(parsed.shards[&ShardId(0)].replicas.is_empty());
+    assert_eq!(parsed.shards[&ShardId(1)].replicas.len(), 1);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_recorded_loss_identifies_the_shard_without_replicas() {
         [ShardId(1), ShardId(7)],
         "no other shard id is guessed"
     );
-    assert!(parsed.shards[&ShardId(7)].copies.is_empty());
+    assert!(parsed.shards[&ShardId(7)].replicas.is_empty());
     let uncounted = ONE_OF_TWO.replace(r#""shard_count":2,"#, "");
     let parsed = surveyed_beside(&uncounted, &losses);
     assert_eq!(parsed.shards.len(), 2);

@@ -73,7 +73,7 @@ fn list(store: &dyn Store, prefix: &Prefix) -> Vec<(String, u64)> {
 }
 
 fn is_taken(error: &StoreError) -> bool {
-    matches!(error, StoreError::AlreadyThere { .. }) && !error.is_unclear()
+    matches!(error, StoreError::AlreadyExists { .. }) && !error.is_unclear()
 }
 
 fn nothing_at_first(open: &Opener) {

@@ -235,7 +235,7 @@ fn lists_below(open: &Opener) {
         ("members-old/a.json", false),
         ("nobody/a.json", false),
     ] {
-        assert_eq!(open().shows(&key(name)).unwrap(), exists, "{name}");
+        assert_eq!(open().is_listed(&key(name)).unwrap(), exists, "{name}");
     }
 }
 
