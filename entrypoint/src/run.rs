@@ -189,7 +189,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let suspension = ours.suspension().clone();
     let wakefulness = Wakefulness::watch(long_sleep(&config), move || suspension.woken())
         .context("cannot start the thread that detects process freezes")?;
-    let (task, board, canary) = Task::new(TaskParts {
+    let (task, shared_status, canary) = Task::new(TaskParts {
         config: Arc::clone(&config),
         identity,
         disk,
@@ -231,14 +231,18 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         },
     };
     let namespace = config.cloudwatch_namespace.clone();
-    tokio::spawn(cloudwatch::run(board.clone(), config.cloudwatch, namespace));
-    let peers_file = PeersFile::new(records, board.clone(), ports);
+    tokio::spawn(cloudwatch::run(
+        shared_status.clone(),
+        config.cloudwatch,
+        namespace,
+    ));
+    let peers_file = PeersFile::new(records, shared_status.clone(), ports);
     leader::spawn(&task.leadership.subscribe(), move || peers_file.clone()).detach();
     let liveness_timeout = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
     tokio::spawn(async move {
         let served = control_port::serve(
             listener,
-            board,
+            shared_status,
             keys,
             liveness_timeout,
             qdrant_client,

@@ -38,7 +38,7 @@ use crate::runtime::status::SharedStatus;
 /// State shared by all handlers.
 #[derive(Clone)]
 struct Shared {
-    board: watch::Receiver<SharedStatus>,
+    shared_status: watch::Receiver<SharedStatus>,
     keys: Arc<[Secret]>,
     liveness_timeout: Duration,
     /// The client for the local Qdrant.
@@ -70,7 +70,7 @@ pub(crate) struct BackupHandles {
 /// no authentication, just like Qdrant.
 pub(crate) async fn serve(
     listener: TcpListener,
-    board: watch::Receiver<SharedStatus>,
+    shared_status: watch::Receiver<SharedStatus>,
     keys: Vec<Secret>,
     liveness_timeout: Duration,
     qdrant: Client,
@@ -86,7 +86,7 @@ pub(crate) async fn serve(
     };
     let wire = Wire::new(connections, tls.as_ref().and_then(Tls::between_tasks));
     let shared = Shared {
-        board,
+        shared_status,
         keys: keys.into(),
         liveness_timeout,
         qdrant,
@@ -189,7 +189,11 @@ fn presented(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
-    match shared.board.borrow().is_alive(shared.liveness_timeout) {
+    match shared
+        .shared_status
+        .borrow()
+        .is_alive(shared.liveness_timeout)
+    {
         true => (StatusCode::OK, "alive\n"),
         false => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -200,9 +204,12 @@ async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
 
 /// Returns whether this task is ready, and the reason. If the reconcile loop is stuck, its last decision is stale.
 fn readiness(shared: &Shared) -> (bool, String) {
-    let board = shared.board.borrow();
-    match board.is_alive(shared.liveness_timeout) {
-        true => (board.status.ready, board.status.ready_reason.clone()),
+    let shared_status = shared.shared_status.borrow();
+    match shared_status.is_alive(shared.liveness_timeout) {
+        true => (
+            shared_status.status.ready,
+            shared_status.status.ready_reason.clone(),
+        ),
         false => (false, "the reconcile loop has stopped".to_owned()),
     }
 }
@@ -222,16 +229,16 @@ async fn grpc_ready(State(shared): State<Shared>) -> Response {
 }
 
 async fn status(State(shared): State<Shared>) -> Response {
-    Json(&shared.board.borrow().status).into_response()
+    Json(&shared.shared_status.borrow().status).into_response()
 }
 
 async fn plan(State(shared): State<Shared>) -> Response {
-    let board = shared.board.borrow();
-    let mut plan = board.status.controller.plan.clone();
+    let shared_status = shared.shared_status.borrow();
+    let mut plan = shared_status.status.controller.plan.clone();
     if let Some(plan) = plan.as_object_mut() {
         plan.insert(
             "divergence".to_owned(),
-            board.status.comparison.divergence.clone(),
+            shared_status.status.comparison.divergence.clone(),
         );
     }
     Json(plan).into_response()
@@ -244,7 +251,7 @@ async fn digests(
     if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
         return refusal;
     }
-    let uri = shared.board.borrow().status.uri.parse();
+    let uri = shared.shared_status.borrow().status.uri.parse();
     let page = async { anyhow::Ok(digest::page(&shared.qdrant.at(uri?), &request).await?) };
     match page.await {
         Ok(page) => Json(page).into_response(),
@@ -264,7 +271,7 @@ async fn replica_loads(State(shared): State<Shared>, Json(request): Json<LoadReq
 
 /// Addresses are reused, so a request between tasks can reach a different peer than it names.
 fn refuse_other_peer(shared: &Shared, peer: PeerId) -> Option<Response> {
-    let is_other = shared.board.borrow().status.peer_id != Some(peer);
+    let is_other = shared.shared_status.borrow().status.peer_id != Some(peer);
     is_other.then(|| {
         (
             StatusCode::CONFLICT,
@@ -321,7 +328,7 @@ async fn report(State(shared): State<Shared>, Query(query): Query<HelloQuery>) -
     if let Some(address) = query.waits {
         shared.waiting_tasks.record(address);
     }
-    Json(shared.board.borrow().report()).into_response()
+    Json(shared.shared_status.borrow().report()).into_response()
 }
 
 async fn request_backup(
@@ -355,7 +362,7 @@ async fn ask_restore(
 ) -> Response {
     let dry_run = ask.dry_run;
     let here = {
-        let status = &shared.board.borrow().status;
+        let status = &shared.shared_status.borrow().status;
         restore_request::LocalView {
             store: status.store_id.clone(),
             oldest_qdrant: status.oldest_qdrant.clone(),

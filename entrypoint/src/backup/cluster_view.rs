@@ -17,9 +17,11 @@ use crate::runtime::status::SharedStatus;
 ///
 /// # Errors
 /// Fails if either is not known yet.
-pub(crate) fn place(board: &channel::Sender<SharedStatus>) -> Result<(StoreId, GenerationId)> {
+pub(crate) fn place(
+    shared_status: &channel::Sender<SharedStatus>,
+) -> Result<(StoreId, GenerationId)> {
     let (store, generation) = {
-        let status = &board.borrow().status;
+        let status = &shared_status.borrow().status;
         (status.store_id.clone(), status.generation.clone())
     };
     Ok((
@@ -35,7 +37,7 @@ pub(crate) fn place(board: &channel::Sender<SharedStatus>) -> Result<(StoreId, G
 /// `expected_generation`.
 pub(crate) async fn survey(
     client: &Client,
-    board: &channel::Sender<SharedStatus>,
+    shared_status: &channel::Sender<SharedStatus>,
     leadership: &Leadership,
     expected_generation: &GenerationId,
 ) -> Result<ClusterView> {
@@ -44,7 +46,7 @@ pub(crate) async fn survey(
     let surveyed =
         observe_cluster::survey(client, &leader, &Timers::default(), Duration::ZERO).await;
     let (view, _) = surveyed?;
-    let generation = board.borrow().status.generation.clone();
+    let generation = shared_status.borrow().status.generation.clone();
     match generation.as_ref() == Some(expected_generation) {
         true => Ok(view),
         false => Err(anyhow!("the cluster generation has changed")),

@@ -53,7 +53,7 @@ pub(crate) struct FinalBackup {
     pub peer: PeerId,
     pub party: Party,
     /// The published status, from which the other tasks learn the ID of the running backup.
-    pub board: channel::Sender<SharedStatus>,
+    pub shared_status: channel::Sender<SharedStatus>,
     /// Unless it is `Together`, other nodes cannot reach the local Qdrant, and this task uploads its replicas inline.
     pub way: FinalBackupWay,
     /// The data label on this task's disk, which names the store and generation.
@@ -102,8 +102,8 @@ impl FinalBackup {
             begun == Created::Ours,
             "backup {backup} was already started by another task"
         );
-        self.board
-            .send_modify(|board| board.status.backups.running = Some(backup));
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.backups.running = Some(backup));
         let made = self.finish(&run, &plan, failed).await;
         made.with_context(|| format!("backup {backup}"))
     }

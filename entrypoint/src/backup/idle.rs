@@ -19,8 +19,8 @@ pub(super) struct Idle {
 
 impl Idle {
     /// Whether Raft has committed nothing since [`Idle::found_nothing`], as last seen by the reconcile loop.
-    pub(super) fn lasts(&mut self, board: &channel::Sender<SharedStatus>) -> bool {
-        let raft = board.borrow().status.seen.raft.clone();
+    pub(super) fn lasts(&mut self, shared_status: &channel::Sender<SharedStatus>) -> bool {
+        let raft = shared_status.borrow().status.seen.raft.clone();
         let settled = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
         self.asking_at = settled.map(|raft| raft.commit);
         self.nothing_at.take_if(|at| Some(*at) != self.asking_at);
@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn polls_again_after_every_commit() {
-        let (board, _reader) = channel::channel(crate::api::control_port::tests::board());
+        let (shared_status, _reader) =
+            channel::channel(crate::api::control_port::tests::shared_status());
         let mut idle = Idle::default();
         for (commit, age, skips_poll) in [
             (7, 0, false),
@@ -63,8 +64,8 @@ mod tests {
                 leader: None,
                 failing: 0,
             };
-            board.send_modify(|board| board.status.seen.raft = Some(raft));
-            assert_eq!(idle.lasts(&board), skips_poll, "{commit} {age}");
+            shared_status.send_modify(|shared_status| shared_status.status.seen.raft = Some(raft));
+            assert_eq!(idle.lasts(&shared_status), skips_poll, "{commit} {age}");
             idle.found_nothing();
         }
     }

@@ -63,7 +63,7 @@ pub struct BackupStore {
 
 struct Shared {
     place: String,
-    patience: Duration,
+    call_timeout: Duration,
     /// The timeout for shard files.
     files: Duration,
     store: Arc<dyn Store>,
@@ -104,11 +104,11 @@ impl BackupStore {
         )
     }
 
-    /// `patience` is the timeout of each call. A file transfer is aborted after making no progress for that long, or
-    /// for the store's own file timeout if that is longer.
-    pub fn new(store: Arc<dyn Store>, patience: Duration, password: &str) -> Self {
+    /// `call_timeout` is the timeout of each call. A file transfer is aborted after making no progress for that long,
+    /// or for the store's own file timeout if that is longer.
+    pub fn new(store: Arc<dyn Store>, call_timeout: Duration, password: &str) -> Self {
         let restic = BackupRepository::new(Arc::clone(&store), password);
-        Self::with_repository(store, patience, restic)
+        Self::with_repository(store, call_timeout, restic)
     }
 
     /// The backups in another cluster's `store`, which one of `passwords` or the default opens. Only the count of
@@ -119,19 +119,19 @@ impl BackupStore {
             .with_fallback_passwords(passwords);
         Self {
             served: Arc::clone(&self.served),
-            ..Self::with_repository(store, self.shared.patience, restic)
+            ..Self::with_repository(store, self.shared.call_timeout, restic)
         }
     }
 
     fn with_repository(
         store: Arc<dyn Store>,
-        patience: Duration,
+        call_timeout: Duration,
         restic: BackupRepository,
     ) -> Self {
         let shared = Shared {
             place: store.describe(),
-            patience,
-            files: patience.max(store.blob_timeout()),
+            call_timeout,
+            files: call_timeout.max(store.blob_timeout()),
             restic: Arc::new(restic),
             store,
             records: Pool::resident("backup-records"),
@@ -470,8 +470,8 @@ impl BackupStore {
         op: Op,
         work: impl FnOnce(&BackupRepository) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let patience = self.shared.files.max(REPOSITORY_TIMEOUT);
-        let call = Call::new(op, FOLDER, patience);
+        let call_timeout = self.shared.files.max(REPOSITORY_TIMEOUT);
+        let call = Call::new(op, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
         self.shared
             .snapshots
@@ -479,9 +479,13 @@ impl BackupStore {
             .await
     }
 
-    /// Checks the repository for missing and corrupt files, with `patience` as the timeout, and returns their names.
-    pub(super) async fn lost_files(&self, patience: Duration) -> Result<Vec<String>, StoreError> {
-        let call = Call::new(Op::Write, FOLDER, patience);
+    /// Checks the repository for missing and corrupt files, with `call_timeout` as the timeout, and returns their
+    /// names.
+    pub(super) async fn lost_files(
+        &self,
+        call_timeout: Duration,
+    ) -> Result<Vec<String>, StoreError> {
+        let call = Call::new(Op::Write, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
         self.shared.mending.write(call, move || restic.mend()).await
     }
@@ -532,7 +536,7 @@ impl BackupStore {
     ) -> Result<T, StoreError> {
         let (store, call) = (
             Arc::clone(&self.shared.store),
-            Call::new(op, &path, self.shared.patience),
+            Call::new(op, &path, self.shared.call_timeout),
         );
         let work = move || work(&*store);
         match op {

@@ -35,7 +35,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 pub(crate) struct Canary {
     client: Client,
     pause: Pause,
-    board: watch::Sender<SharedStatus>,
+    shared_status: watch::Sender<SharedStatus>,
     leadership: Leadership,
     /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
@@ -71,13 +71,13 @@ impl Canary {
     pub(crate) fn new(
         client: Client,
         pause: Pause,
-        board: watch::Sender<SharedStatus>,
+        shared_status: watch::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
             client,
             pause,
-            board,
+            shared_status,
             leadership,
             due: Arc::new(Mutex::new(Instant::now())),
             started: false,
@@ -130,8 +130,8 @@ impl Canary {
     }
 
     fn change(&self, last: impl FnOnce(&mut Option<Outcome>)) {
-        self.board.send_if_modified(|board| {
-            last(&mut board.status.canary.last);
+        self.shared_status.send_if_modified(|shared_status| {
+            last(&mut shared_status.status.canary.last);
             false
         });
     }
@@ -152,7 +152,7 @@ impl Canary {
     }
 
     async fn run_and_record(&self) -> Outcome {
-        let before = self.board.borrow().status.canary.last.clone();
+        let before = self.shared_status.borrow().status.canary.last.clone();
         let failed = before.map_or(0, |outcome| outcome.failed_in_a_row);
         let outcome = run::run(&self.client, failed).await;
         if !outcome.succeeded() {
@@ -164,17 +164,17 @@ impl Canary {
                 "Canary passed on all nodes again"
             );
         }
-        self.board.send_if_modified(|board| {
-            board.status.canary.last = Some(outcome.clone());
-            board.status.canary.rests = None;
+        self.shared_status.send_if_modified(|shared_status| {
+            shared_status.status.canary.last = Some(outcome.clone());
+            shared_status.status.canary.rests = None;
             false
         });
         outcome
     }
 
     fn report_skipped(&self, why: String) {
-        self.board.send_if_modified(|board| {
-            board.status.canary.rests = Some(why);
+        self.shared_status.send_if_modified(|shared_status| {
+            shared_status.status.canary.rests = Some(why);
             false
         });
     }
@@ -182,7 +182,7 @@ impl Canary {
     /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
     async fn check_preconditions(&self) -> Result<(), CanaryPause> {
         let (ending, filling) = {
-            let status = &self.board.borrow().status;
+            let status = &self.shared_status.borrow().status;
             let ending = status.details.ending || status.shut.is_some();
             (ending, !status.restore.filling.is_empty())
         };

@@ -87,13 +87,26 @@ impl Comparer {
             }
             // Stop comparing if this task has lost the leadership or a repair is pending.
             if self.leadership.borrow().is_none()
-                || !self.findings.board.borrow().status.controller.complete
+                || !self
+                    .findings
+                    .shared_status
+                    .borrow()
+                    .status
+                    .controller
+                    .complete
             {
                 self.divergence.interrupted(|_| true);
                 self.soon = RUNS_TO_DETECT;
                 return;
             }
-            let filling = self.findings.board.borrow().status.restore.filling.clone();
+            let filling = self
+                .findings
+                .shared_status
+                .borrow()
+                .status
+                .restore
+                .filling
+                .clone();
             if filling.iter().any(|filling| filling.0 == *name) {
                 // The collection is being restored, so its replicas are expected to differ.
                 let in_collection = |shard: &ShardRef| shard.collection.0 == *name;

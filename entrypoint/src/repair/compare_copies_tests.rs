@@ -34,7 +34,7 @@ struct MockState {
 struct Fixture {
     mock: Arc<Mutex<MockState>>,
     comparer: Comparer,
-    board: channel::Receiver<SharedStatus>,
+    shared_status: channel::Receiver<SharedStatus>,
     _leadership: channel::Sender<Option<LeaderContext>>,
 }
 
@@ -154,21 +154,22 @@ impl Fixture {
             .try_into()
             .unwrap();
         let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
-        let (board, reader) = channel::channel(crate::api::control_port::tests::board());
-        board.send_modify(|board| board.status.controller.complete = true);
+        let (shared_status, reader) =
+            channel::channel(crate::api::control_port::tests::shared_status());
+        shared_status.send_modify(|shared_status| shared_status.status.controller.complete = true);
         let (sender, leadership) = channel::channel(Some(leader_context()));
         let mut comparer = Comparer::new(
             client,
             Duration::from_secs(1),
             false,
-            Findings::new(board),
+            Findings::new(shared_status),
             leadership,
         );
         comparer.pause = Duration::ZERO;
         Self {
             mock,
             comparer,
-            board: reader,
+            shared_status: reader,
             _leadership: sender,
         }
     }
@@ -181,11 +182,16 @@ impl Fixture {
         for _ in 0..count {
             self.comparer.compare().await;
         }
-        self.board.borrow().status.comparison.divergence.clone()
+        self.shared_status
+            .borrow()
+            .status
+            .comparison
+            .divergence
+            .clone()
     }
 
     fn marks(&self) -> Vec<ComparedReplicas> {
-        self.board
+        self.shared_status
             .borrow()
             .status
             .comparison
@@ -215,10 +221,28 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
     );
     let found = fixture.compare_times(2).await;
     assert_eq!(found["diverged"][0], suspect["suspect"][0]);
-    assert_eq!(fixture.board.borrow().status.comparison.diverged.len(), 1);
+    assert_eq!(
+        fixture
+            .shared_status
+            .borrow()
+            .status
+            .comparison
+            .diverged
+            .len(),
+        1
+    );
     fixture.update(|mock| mock.ticks[2] = 5);
     assert_eq!(fixture.compare_times(2).await, Value::Null);
-    assert_eq!(fixture.board.borrow().status.comparison.diverged.len(), 0);
+    assert_eq!(
+        fixture
+            .shared_status
+            .borrow()
+            .status
+            .comparison
+            .diverged
+            .len(),
+        0
+    );
     assert_eq!(fixture.mock.lock().unwrap().counted, 0);
 }
 
@@ -260,9 +284,9 @@ async fn a_replica_that_is_not_active_proves_nothing() {
 async fn nothing_is_compared_while_a_repair_is_pending() {
     let mut fixture = Fixture::new(5).await;
     fixture.update(|mock| mock.ticks[2] = 4);
-    let board = fixture.comparer.findings.board.clone();
-    board.send_modify(|board| board.status.controller.complete = false);
+    let shared_status = fixture.comparer.findings.shared_status.clone();
+    shared_status.send_modify(|shared_status| shared_status.status.controller.complete = false);
     assert_eq!(fixture.compare_times(6).await, Value::Null);
-    board.send_modify(|board| board.status.controller.complete = true);
+    shared_status.send_modify(|shared_status| shared_status.status.controller.complete = true);
     assert_ne!(fixture.compare_times(2).await, Value::Null);
 }

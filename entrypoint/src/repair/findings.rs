@@ -17,7 +17,7 @@ pub(super) type Differences = BTreeMap<ShardRef, String>;
 /// Shared by both comparisons.
 #[derive(Clone)]
 pub(crate) struct Findings {
-    pub(super) board: channel::Sender<SharedStatus>,
+    pub(super) shared_status: channel::Sender<SharedStatus>,
     current: Arc<Mutex<Current>>,
 }
 
@@ -29,9 +29,9 @@ struct Current {
 }
 
 impl Findings {
-    pub(crate) fn new(board: channel::Sender<SharedStatus>) -> Self {
+    pub(crate) fn new(shared_status: channel::Sender<SharedStatus>) -> Self {
         Self {
-            board,
+            shared_status,
             current: Arc::default(),
         }
     }
@@ -70,8 +70,8 @@ impl Findings {
     /// Queues replica marks for the controller's next iteration. They replace marks that are still queued, unless those
     /// report missing writes.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
-        self.board.send_if_modified(|board| {
-            let pending = board
+        self.shared_status.send_if_modified(|shared_status| {
+            let pending = shared_status
                 .status
                 .comparison
                 .lacks
@@ -108,11 +108,11 @@ impl Findings {
             true => Value::Null,
             false => json!({ "suspect": suspect, "diverged": diverged }),
         };
-        self.board.send_if_modified(|board| {
-            let changed = board.status.comparison.divergence != divergence;
+        self.shared_status.send_if_modified(|shared_status| {
+            let changed = shared_status.status.comparison.divergence != divergence;
             (
-                board.status.comparison.divergence,
-                board.status.comparison.diverged,
+                shared_status.status.comparison.divergence,
+                shared_status.status.comparison.diverged,
             ) = (divergence, diverged);
             changed
         });

@@ -66,11 +66,11 @@ pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
     mode: RepairMode,
-    board: channel::Sender<SharedStatus>,
+    shared_status: channel::Sender<SharedStatus>,
     leadership: Leadership,
     memory: ControllerMemory,
     concerns: Concerns,
-    clocks: Timers,
+    timers: Timers,
     /// Loaded from the cluster metadata at the start of each term.
     incomplete: Option<Incomplete>,
     /// Loaded from the cluster metadata at the start of each term.
@@ -91,18 +91,18 @@ impl Controller {
         client: Client,
         settings: ControllerSettings,
         mode: RepairMode,
-        board: channel::Sender<SharedStatus>,
+        shared_status: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
             client,
             settings,
             mode,
-            board,
+            shared_status,
             leadership,
             memory: ControllerMemory::default(),
             concerns: Concerns::default(),
-            clocks: Timers::default(),
+            timers: Timers::default(),
             incomplete: None,
             extra: None,
             sizes: Sizes::default(),
@@ -126,28 +126,28 @@ impl Controller {
         if step > context.fresh_for {
             // This process was frozen. Reset the timers: the gap says nothing about how long a condition lasted.
             step = Duration::ZERO;
-            self.clocks = Timers::default();
+            self.timers = Timers::default();
             if let Some(extra) = &mut self.extra {
                 extra.interrupted();
             }
         }
         if self.focus.should_end(now, self.memory.is_busy()) {
-            self.clocks.cache = Default::default();
+            self.timers.cache = Default::default();
         }
         if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
             extra.interrupted();
         }
         let surveyed = self.survey(context, step).await;
         let surveyed = match surveyed {
-            Ok((view, clocks)) => self
+            Ok((view, timers)) => self
                 .add_tracked_state(view)
                 .await
-                .map(|view| (view, clocks)),
+                .map(|view| (view, timers)),
             Err(error) => Err(error),
         };
         let mut view = match surveyed {
-            Ok((view, clocks)) => {
-                self.clocks = clocks;
+            Ok((view, timers)) => {
+                self.timers = timers;
                 self.last = Some(now);
                 self.last_failed = None;
                 view
@@ -187,8 +187,8 @@ impl Controller {
             .observe(&self.settings, step, &view, &self.memory, &plans);
         let collections = view.known().count();
         self.publish_plan(&plan, view);
-        self.board
-            .send_modify(|board| board.status.details.unready = unready);
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.details.unready = unready);
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
             // Poll faster only during the controller's own transfers, so that the next one starts promptly.
@@ -214,7 +214,7 @@ impl Controller {
         let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
         let focus = self.focus.names();
         let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
-        observe_cluster::survey_of(&self.client, context, &self.clocks, step, focus).await
+        observe_cluster::survey_of(&self.client, context, &self.timers, step, focus).await
     }
 
     /// Returns the task that may report itself as not ready because its Qdrant is hung.
@@ -247,8 +247,8 @@ impl Controller {
     ) -> Result<ClusterView, SurveyError> {
         self.exclude_restoring(&mut view);
         let mut found = BTreeMap::new();
-        self.board.send_if_modified(|board| {
-            found = std::mem::take(&mut board.status.comparison.lacks);
+        self.shared_status.send_if_modified(|shared_status| {
+            found = std::mem::take(&mut shared_status.status.comparison.lacks);
             false
         });
         let mut incomplete = match self.incomplete.take() {
@@ -280,7 +280,7 @@ impl Controller {
     /// Excludes the collection that is being restored from repairs, by flagging it as resharding. Its replicas are
     /// either not Active yet or may still be empty.
     fn exclude_restoring(&self, view: &mut ClusterView) {
-        let filling = self.board.borrow().status.restore.filling.clone();
+        let filling = self.shared_status.borrow().status.restore.filling.clone();
         for name in filling {
             if let Observed::Known(all) = &mut view.collections
                 && let Some(Observed::Known(collection)) = all.get_mut(&name)
@@ -358,17 +358,20 @@ impl Controller {
 
     fn show(&self, page: serde_json::Value, idle: bool, complete: bool, cluster: Option<Cluster>) {
         let concerns = self.concerns.alarms(&self.settings);
-        self.board.send_modify(|board| {
-            board.status.controller.plan = page;
-            board.status.controller.planned = Some(Instant::now());
-            board.status.controller.idle = idle;
-            board.status.controller.complete = complete;
-            board.status.details.unready = None;
-            board.status.controller.concerns = concerns
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.controller.plan = page;
+            shared_status.status.controller.planned = Some(Instant::now());
+            shared_status.status.controller.idle = idle;
+            shared_status.status.controller.complete = complete;
+            shared_status.status.details.unready = None;
+            shared_status.status.controller.concerns = concerns
                 .iter()
                 .map(|concern| Raised::new(concern.name(), concern))
                 .collect();
-            board.status.controller.record_view(cluster.map(Arc::new));
+            shared_status
+                .status
+                .controller
+                .record_view(cluster.map(Arc::new));
         });
     }
 }
@@ -385,13 +388,13 @@ impl LeaderJob for Controller {
     }
 
     fn end(&mut self) {
-        self.board.send_modify(|board| {
-            board.status.controller = ControllerStatus {
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.controller = ControllerStatus {
                 plan: shown_plan::idle(),
                 ..ControllerStatus::default()
             };
-            board.status.details.unready = None;
-            board.status.comparison.lacks.clear();
+            shared_status.status.details.unready = None;
+            shared_status.status.comparison.lacks.clear();
         });
     }
 }

@@ -195,7 +195,7 @@ mod tests {
     use tokio::sync::watch as channel;
 
     use super::*;
-    use crate::api::control_port::tests::board;
+    use crate::api::control_port::tests::shared_status;
     use crate::config::RepairMode;
     use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
@@ -257,7 +257,7 @@ mod tests {
             client,
             settings,
             RepairMode::Act,
-            channel::channel(board()).0,
+            channel::channel(shared_status()).0,
             leadership.clone(),
         );
         controller.carry_out(&drops, view, true, &leadership).await;

@@ -409,7 +409,8 @@ impl StoreError {
     }
 
     /// Classifies an error from a write that was already sent. Explicit refusals are definite failures; any other
-    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Indeterminate`], because the write may have succeeded.
+    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Indeterminate`], because the write may have
+    /// succeeded.
     pub(super) fn after_sending(self, op: Op) -> Self {
         match self {
             Self::Io { ref path, .. }

@@ -54,7 +54,7 @@ mod tests {
     use planner::time::Utc;
 
     use super::*;
-    use crate::api::control_port::tests::board;
+    use crate::api::control_port::tests::shared_status;
     use crate::runtime::status::BackupSummary;
     use crate::runtime::status::{Outcome, Step, StepName};
 
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_killed_node_raises_an_alarm_within_seconds_and_a_stopping_node_does_not() {
-        let mut status = board().status;
+        let mut status = shared_status().status;
         let now = Timestamp::now();
         for (lasted, ending, raised) in [(4, false, false), (6, false, true), (60, true, false)] {
             let unreachable = peer(Duration::from_secs(lasted), ending);
@@ -160,7 +160,7 @@ mod tests {
             ("no backup", Some(20), Some(BackupSummary::default()), true),
             ("backup list unknown", Some(20), None, false),
         ] {
-            let mut status = board().status;
+            let mut status = shared_status().status;
             status.controller.filled =
                 minutes_filled.map(|minutes| Instant::now() - MINUTE * minutes);
             status.backups.kept = kept;
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn missing_replicas_raise_an_alarm_after_a_delay() {
-        let mut status = board().status;
+        let mut status = shared_status().status;
         status.controller.repair = Default::default();
         status.controller.repair.observe(false);
         assert_eq!(names(&status, Timestamp::now()), []);

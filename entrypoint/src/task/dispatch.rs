@@ -65,7 +65,7 @@ impl Task {
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         let local_peer = {
             let zone = self.identity.zone.as_deref();
-            let details = self.board.borrow().report().details;
+            let details = self.shared_status.borrow().report().details;
             crate::runtime::cluster::local_peer(
                 &self.settings.task,
                 zone,
@@ -74,11 +74,11 @@ impl Task {
             )
         };
         let service = &self.settings.service;
-        let leads = healthy_leader.then(|| self.board.borrow().status.backups.running);
+        let leads = healthy_leader.then(|| self.shared_status.borrow().status.backups.running);
         let call = current_backup(leads, listed, seen, service, generation);
         let ordered = match leads {
             Some(_) => self
-                .board
+                .shared_status
                 .borrow()
                 .status
                 .details
@@ -90,7 +90,7 @@ impl Task {
         };
         let ordered = ordered.filter(|order| order.peer == PeerId(listed.peer_id));
         let known = decision.state == NodeState::Member && self.memory.verified;
-        let closed_to_clients = self.board.borrow().status.shut.is_some();
+        let closed_to_clients = self.shared_status.borrow().status.shut.is_some();
         match known && (!self.ending || closed_to_clients) {
             true => self.calls.hear(call),
             false => self.calls.end(),
@@ -129,8 +129,8 @@ impl Task {
 
     /// Stores the peers for the metrics and the status page, without notifying the status watchers.
     fn publish_peers(&self, peers: Option<&BTreeMap<PeerId, Peer>>) {
-        self.board.send_if_modified(|board| {
-            board.status.seen.peers = peers.cloned().map(Arc::new);
+        self.shared_status.send_if_modified(|shared_status| {
+            shared_status.status.seen.peers = peers.cloned().map(Arc::new);
             false
         });
     }

@@ -101,7 +101,7 @@ pub(crate) struct Task {
     pub(crate) store_records: StoreRecords,
     pub(crate) qdrant: Qdrant,
     pub(crate) observer: Observer,
-    pub(crate) board: watch::Sender<SharedStatus>,
+    pub(crate) shared_status: watch::Sender<SharedStatus>,
     /// The state that heartbeats report until the next decision.
     pub(crate) state: NodeState,
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
@@ -183,7 +183,7 @@ impl Task {
     fn report_unreadable_disk(&mut self, error: &DiskError) {
         let why = crate::log::chain(error);
         let alarm = format!("cannot read this task's disk: {why}");
-        if self.board.borrow().status.alarms.first() != Some(&alarm) {
+        if self.shared_status.borrow().status.alarms.first() != Some(&alarm) {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
         }
@@ -191,17 +191,17 @@ impl Task {
         self.calls.end();
         self.orders.end();
         self.watch.blind();
-        self.board.send_modify(|board| {
-            board.last_progress = Instant::now();
-            board.status.hears.clear();
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.last_progress = Instant::now();
+            shared_status.status.hears.clear();
             // Qdrant is not observed in this state, so other tasks must not rely on it.
-            (board.status.is_voter, board.status.role) = (None, None);
-            board.status.controller.complete = false;
-            board.status.reason = "cannot read this task's disk".to_owned();
-            board.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
-            board.status.alarms = vec![alarm];
-            board.status.seen.raft = None;
-            board.status.seen.peers = None;
+            (shared_status.status.is_voter, shared_status.status.role) = (None, None);
+            shared_status.status.controller.complete = false;
+            shared_status.status.reason = "cannot read this task's disk".to_owned();
+            shared_status.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
+            shared_status.status.alarms = vec![alarm];
+            shared_status.status.seen.raft = None;
+            shared_status.status.seen.peers = None;
         });
     }
 
@@ -241,8 +241,8 @@ impl Task {
     }
 
     async fn round(&mut self) -> Result<Iteration, DiskError> {
-        self.board
-            .send_modify(|board| board.last_progress = Instant::now());
+        self.shared_status
+            .send_modify(|shared_status| shared_status.last_progress = Instant::now());
         if self.disk.finish()? {
             tracing::warn!(
                 event = events::FREED_LATE,

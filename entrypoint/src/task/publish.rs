@@ -47,7 +47,7 @@ impl Task {
         }
         let alarm = self.qdrant.alarm();
         alarms.extend(alarm.map(|text| Raised::new(AlarmName::KeyRefused, text)));
-        let status = &self.board.borrow().status;
+        let status = &self.shared_status.borrow().status;
         alarms.extend(status.controller.concerns.iter().cloned());
         for (name, alarm) in [
             (AlarmName::BackupsNeedAttention, &status.backups.alarm),
@@ -106,9 +106,9 @@ impl Task {
             unloaded: self.qdrant.unloaded(),
         };
         let store_write = self.store_records.heartbeat_took();
-        self.board.send_modify(|board| {
-            board.last_progress = Instant::now();
-            let status = &mut board.status;
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.last_progress = Instant::now();
+            let status = &mut shared_status.status;
             let phase = decision.phase.to_string();
             if !ending && status.phase != phase {
                 status.since = Timestamp::now();

@@ -41,10 +41,10 @@ macro_rules! cloning {
 const VITALS_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs separately from the reconcile loop, so that a hung file system cannot block the loop.
-async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<SharedStatus>) {
+async fn sample_vitals(mut sampler: Sampler, shared_status: watch::Sender<SharedStatus>) {
     loop {
         crate::platform::heap::trim();
-        let pid = board
+        let pid = shared_status
             .borrow()
             .status
             .child
@@ -52,8 +52,11 @@ async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<SharedStatus>)
             .and_then(|pid| pid.as_u64());
         let (vitals, alarms) = sampler.sample(pid).await;
         // The next iteration of the reconcile loop reports it.
-        board.send_if_modified(|board| {
-            (board.status.vitals, board.status.seen.resource_alarms) = (vitals, alarms);
+        shared_status.send_if_modified(|shared_status| {
+            (
+                shared_status.status.vitals,
+                shared_status.status.seen.resource_alarms,
+            ) = (vitals, alarms);
             false
         });
         tokio::time::sleep(VITALS_PAUSE).await;
@@ -102,7 +105,7 @@ impl Task {
             )
         };
         let state = status.state;
-        let (board, reader) = watch::channel(SharedStatus {
+        let (shared_status, reader) = watch::channel(SharedStatus {
             status,
             last_progress: Instant::now(),
         });
@@ -111,7 +114,7 @@ impl Task {
         let (client, mode) = (qdrant.client(), config.repair_mode);
         let controller = leader::spawn(
             &leadership,
-            cloning!(client, repair_settings, board, leadership => Controller::new(client, repair_settings, mode, board, leadership)),
+            cloning!(client, repair_settings, shared_status, leadership => Controller::new(client, repair_settings, mode, shared_status, leadership)),
         );
         let (records, prober, loss_timeout) = (
             store_records.second_handle(),
@@ -122,7 +125,7 @@ impl Task {
             &leadership,
             cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
         );
-        let findings = Findings::new(board.clone());
+        let findings = Findings::new(shared_status.clone());
         let (interval, ordered_writes) = (
             config.divergence_interval,
             qdrant.has_patch("ordered-writes"),
@@ -144,7 +147,7 @@ impl Task {
         // Runs even if backups are disabled, because the store may hold earlier ones.
         let restorer = leader::spawn(
             &leadership,
-            cloning!(config, client, prober, restore_sources, board, leadership => Restorer::new(&config, client, prober, restore_sources, board, leadership)),
+            cloning!(config, client, prober, restore_sources, shared_status, leadership => Restorer::new(&config, client, prober, restore_sources, shared_status, leadership)),
         );
         let (orders, ordered) = CurrentWork::new();
         let verifications = verify::start(
@@ -153,7 +156,7 @@ impl Task {
                 backup_store: backup_store.clone(),
                 client: qdrant.client().clone(),
                 task: settings.task.clone(),
-                board: board.clone(),
+                shared_status: shared_status.clone(),
                 calls: called.clone(),
             },
             leadership.clone(),
@@ -168,7 +171,7 @@ impl Task {
                     storage: config.qdrant.storage_path.clone(),
                     stop_leaves: stop_budget.hand_over_left(Duration::ZERO),
                 };
-let scheduler = cloning!(scheduled, client, backup_store, board, leadership => BackupScheduler::new(scheduled, client, backup_store, board, leadership));
+let scheduler = cloning!(scheduled, client, backup_store, shared_status, leadership => BackupScheduler::new(scheduled, client, backup_store, shared_status, leadership));
             let worker = BackupWorker::new(
                 backup_store.clone(),
                 qdrant.client().clone(),
@@ -182,12 +185,12 @@ let scheduler = cloning!(scheduled, client, backup_store, board, leadership => B
         });
         let vitals = AbortOnDropHandle::new(tokio::spawn(sample_vitals(
             Sampler::new(&config),
-            board.clone(),
+            shared_status.clone(),
         )));
         let canary = Canary::new(
             qdrant.client().clone(),
             config.canary,
-            board.clone(),
+            shared_status.clone(),
             leadership.clone(),
         );
         let task = Self {
@@ -200,7 +203,7 @@ let scheduler = cloning!(scheduled, client, backup_store, board, leadership => B
             store_records,
             qdrant,
             observer,
-            board,
+            shared_status,
             state,
             ending: false,
             generation: None,

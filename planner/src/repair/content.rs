@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::PeerId;
-use crate::repair::missing_writes::{ComparedReplicas, IncompleteCopies, MissingData, Ticks};
+use crate::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, MissingData, Ticks};
 
 /// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
@@ -100,7 +100,7 @@ pub struct Majority {
 
 /// The majority value of one point, if any. Replicas marked as incomplete cannot form a majority by themselves,
 /// because one may have been transferred from the other.
-pub fn vote(values: &Values, marks: &IncompleteCopies) -> Option<Majority> {
+pub fn vote(values: &Values, marks: &IncompleteReplicas) -> Option<Majority> {
     let unmarked = values.iter().filter(|(peer, _)| !marks.contains_key(peer));
     let mut options = unmarked.map(|(peer, value)| Majority {
         source: *peer,
@@ -225,7 +225,7 @@ impl Points {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
     replicas: BTreeSet<PeerId>,
-    marks: IncompleteCopies,
+    marks: IncompleteReplicas,
     outvoted: BTreeMap<PeerId, Points>,
     undecided: Points,
     changing: usize,
@@ -256,8 +256,8 @@ impl Tally {
     /// An empty tally for these replicas, with their marks now and when the scan of all points began.
     pub fn new(
         replicas: BTreeSet<PeerId>,
-        marks: IncompleteCopies,
-        at_scan: &IncompleteCopies,
+        marks: IncompleteReplicas,
+        at_scan: &IncompleteReplicas,
     ) -> Self {
         let new = |(peer, mark)| mark == &MissingData::Writes && at_scan.get(peer) != Some(mark);
         let outdated = marks.iter().any(new);

@@ -34,7 +34,7 @@ pub enum MissingData {
 }
 
 /// The replicas that are marked as missing data.
-pub type IncompleteCopies = BTreeMap<PeerId, MissingData>;
+pub type IncompleteReplicas = BTreeMap<PeerId, MissingData>;
 
 /// The result of one comparison of a shard: the data that each replica is missing, or `None` if its content is
 /// verified. Replicas for which the comparison was inconclusive are omitted.
@@ -102,9 +102,9 @@ pub fn lacking(
     behind: &BTreeSet<PeerId>,
     counts: &BTreeMap<PeerId, u64>,
     replicas: usize,
-) -> IncompleteCopies {
+) -> IncompleteReplicas {
     if behind.is_empty() || behind.len() >= replicas {
-        return IncompleteCopies::new();
+        return IncompleteReplicas::new();
     }
     let holders = |count: u64| counts.values().filter(|other| **other == count).count();
     let most = (counts.values().copied()).find(|count| holders(*count) * 2 > replicas);
@@ -117,7 +117,7 @@ pub fn lacking(
 
 /// The marks after a comparison. Later writes hide missing ones, so only a transfer clears
 /// [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
-pub fn remember(known: &IncompleteCopies, found: &ComparedReplicas) -> IncompleteCopies {
+pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
     let mut all = known.clone();
     all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));
     for (peer, lack) in found {

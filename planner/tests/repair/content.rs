@@ -7,7 +7,7 @@ use planner::repair::content::{
     Candidates, Confirmed, FEW_POINTS, PointDigest, Replaced, STABLE_READS, Tally, Values, Verdict,
     agree, caught_up, vote,
 };
-use planner::repair::missing_writes::{ComparedReplicas, IncompleteCopies, MissingData};
+use planner::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, MissingData};
 use proptest::prelude::*;
 
 use crate::guards::{ONE, THREE, TWO};
@@ -35,7 +35,7 @@ fn tally(points: &[&[u64]], marks: &[(PeerId, MissingData)]) -> Tally {
     let mut tally = Tally::new(
         replicas,
         marks.iter().copied().collect(),
-        &IncompleteCopies::new(),
+        &IncompleteReplicas::new(),
     );
     tally.add(
         &Confirmed {
@@ -211,10 +211,10 @@ fn replicas_are_equal_only_if_every_point_was_seen_equal() {
 
 #[test]
 fn a_scan_that_started_before_writes_were_missed_clears_no_mark() {
-    let marks = IncompleteCopies::from([(ONE, MissingData::Writes), (TWO, MissingData::Unclear)]);
+    let marks = IncompleteReplicas::from([(ONE, MissingData::Writes), (TWO, MissingData::Unclear)]);
     let verdict =
         |at_scan| Tally::new([ONE, TWO].into(), marks.clone(), at_scan).verdict(&Replaced::new());
-    let none = IncompleteCopies::new();
+    let none = IncompleteReplicas::new();
     assert_eq!(verdict(&none), Verdict::Inconclusive);
     assert_eq!(verdict(&marks), Verdict::Equal);
 }
@@ -240,7 +240,7 @@ proptest! {
                 }
                 Verdict::Rewrite(target) => {
                     for point in &mut points {
-                        if let Some(majority) = vote(&values(point), &IncompleteCopies::new()) {
+                        if let Some(majority) = vote(&values(point), &IncompleteReplicas::new()) {
                             point[index(target)] = point[index(majority.source)];
                         }
                     }

@@ -14,7 +14,7 @@ use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
 use planner::repair::guard::{Refusal, may_rewrite};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ComparedReplicas, IncompleteCopies, MissingData, Ticks, behind, lacking, needs_counts,
+    ComparedReplicas, IncompleteReplicas, MissingData, Ticks, behind, lacking, needs_counts,
     remember, without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
@@ -72,12 +72,12 @@ fn replicas_are_marked_as_behind_only_if_a_complete_one_exists() {
     assert_eq!(lacking(&[THREE]), [(THREE, MissingData::Writes)].into());
     assert_eq!(
         lacking(&[ONE, TWO, THREE]),
-        IncompleteCopies::new(),
+        IncompleteReplicas::new(),
         "none is complete"
     );
     assert_eq!(
         lacking(&[]),
-        IncompleteCopies::new(),
+        IncompleteReplicas::new(),
         "counts alone prove nothing"
     );
 }
@@ -112,7 +112,7 @@ fn good_replicas_are_not_rebuilt_from_one_with_a_newer_tick_but_missing_points()
     assert!(needs_counts(&behind, 3) && !needs_counts(&[ONE].into(), 3));
     let writes = [(ONE, MissingData::Writes), (TWO, MissingData::Writes)];
     let with_third = |lack| writes.into_iter().chain([(THREE, lack)]).collect();
-    let doubted: IncompleteCopies = with_third(MissingData::Unclear);
+    let doubted: IncompleteReplicas = with_third(MissingData::Unclear);
     assert_eq!(lacking(&behind, &counts(&[100, 100, 91]), 3), doubted);
     assert_eq!(
         lacking(&behind, &counts(&[100, 100, 101]), 3),

@@ -59,7 +59,11 @@ pub(super) async fn page() -> Response {
 
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     let qdrant = shared.backups.monitoring.qdrant.recent().await;
-    let samples = metrics::collect(&shared.board.borrow().status, qdrant, Timestamp::now());
+    let samples = metrics::collect(
+        &shared.shared_status.borrow().status,
+        qdrant,
+        Timestamp::now(),
+    );
     ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], samples.text()).into_response()
 }
 
@@ -75,7 +79,7 @@ pub(super) async fn overview(
     State(shared): State<Shared>,
     Query(query): Query<ForwardQuery>,
 ) -> Response {
-    let mut ours = overview::of(&shared.board.borrow().status);
+    let mut ours = overview::of(&shared.shared_status.borrow().status);
     if query.own {
         return Json(ours).into_response();
     }
@@ -108,7 +112,7 @@ pub(super) async fn events() -> Response {
 
 pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     match peers::of(
-        &shared.board.borrow().status,
+        &shared.shared_status.borrow().status,
         shared.backups.monitoring.ports,
     ) {
         Some(peers) => Json(peers).into_response(),
@@ -149,7 +153,7 @@ async fn forward_to_leader(
     timeout: Duration,
 ) -> Option<Result<(StatusCode, Value)>> {
     let port = shared.backups.monitoring.control_port;
-    let at = overview::controller(&shared.board.borrow().status, port)?;
+    let at = overview::controller(&shared.shared_status.borrow().status, port)?;
     let tls = shared.backups.monitoring.tls.as_ref();
     let scheme = match tls.and_then(Tls::between_tasks) {
         Some(_) => "https",

@@ -18,7 +18,7 @@ use crate::store::DirectoryStore;
 use planner::observed::Observed;
 use planner::records::{NodeReport, NodeState as TaskState};
 
-pub(crate) fn board() -> SharedStatus {
+pub(crate) fn shared_status() -> SharedStatus {
     let address = [127, 0, 0, 1].into();
     let status = Status {
         state: TaskState::Empty,
@@ -33,7 +33,7 @@ pub(crate) fn board() -> SharedStatus {
 }
 
 async fn start(
-    board: SharedStatus,
+    shared_status: SharedStatus,
     keys: &[&str],
     timeout: Duration,
 ) -> (String, watch::Sender<SharedStatus>) {
@@ -42,7 +42,7 @@ async fn start(
     let nowhere = qdrant_api::BaseUrl::try_from(nowhere).unwrap();
     let qdrant = Client::new(nowhere, None, Duration::from_secs(1)).unwrap();
     serve_with(
-        board,
+        shared_status,
         keys,
         timeout,
         qdrant,
@@ -58,7 +58,7 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
         canary: crate::canary::Canary::new(
             qdrant.clone(),
             crate::config::Period::Off,
-            watch::channel(board()).0,
+            watch::channel(shared_status()).0,
             watch::channel(None).1,
         ),
         qdrant: crate::api::metrics::QdrantMetrics::new(qdrant.clone()),
@@ -73,13 +73,13 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
 
 /// Starts a control port in front of the given Qdrant, configured with `env`.
 async fn serve_with(
-    board: SharedStatus,
+    shared_status: SharedStatus,
     keys: &[&str],
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
 ) -> (String, watch::Sender<SharedStatus>) {
-    let (sender, reader) = watch::channel(board);
+    let (sender, reader) = watch::channel(shared_status);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
     let keys = keys.iter().map(|key| Secret::new(*key)).collect();
@@ -130,9 +130,9 @@ async fn sent(request: request::Builder, body: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn digests_need_the_full_key_and_the_right_peer() {
-    let mut board = board();
-    board.status.peer_id = Some(planner::ids::PeerId(7));
-    let (base, _board) = start(board, &["key"], Duration::from_secs(60)).await;
+    let mut shared_status = shared_status();
+    shared_status.status.peer_id = Some(planner::ids::PeerId(7));
+    let (base, _board) = start(shared_status, &["key"], Duration::from_secs(60)).await;
     // The last request is passed on to Qdrant, which is not running.
     for (key, peer, expected) in [("reader", 7, 401), ("key", 8, 409), ("key", 7, 502)] {
         let body = json!({"peer": peer, "collection": "c", "shard": 0, "limit": 1, "tolerances": {}, "detailed": false});
@@ -144,7 +144,7 @@ async fn digests_need_the_full_key_and_the_right_peer() {
 
 #[tokio::test]
 async fn v1_accepts_both_keys_and_rejects_others() {
-    let (base, _board) = start(board(), &["new", "old"], Duration::from_secs(60)).await;
+    let (base, _board) = start(shared_status(), &["new", "old"], Duration::from_secs(60)).await;
     for path in ["/v1/status", "/v1/hello", "/v1/plan"] {
         let url = || format!("{base}{path}");
         assert_eq!(get(url(), None).await.0, 401);
@@ -168,14 +168,14 @@ async fn v1_accepts_both_keys_and_rejects_others() {
 
 #[tokio::test]
 async fn without_a_key_v1_is_open_and_the_node_report_follows_the_status() {
-    let (base, sender) = start(board(), &[], Duration::from_secs(60)).await;
+    let (base, sender) = start(shared_status(), &[], Duration::from_secs(60)).await;
     let report = |text: &str| serde_json::from_str::<NodeReport>(text).unwrap();
     let (code, text) = get(format!("{base}/v1/hello"), None).await;
     assert_eq!((code, report(&text).state), (200, TaskState::Empty));
-    sender.send_modify(|board| {
-        board.status.state = TaskState::Member;
-        board.status.ready = true;
-        board.status.ready_reason = "ready".to_owned();
+    sender.send_modify(|shared_status| {
+        shared_status.status.state = TaskState::Member;
+        shared_status.status.ready = true;
+        shared_status.status.ready_reason = "ready".to_owned();
     });
     assert_eq!(
         report(&get(format!("{base}/v1/hello"), None).await.1).state,
@@ -189,7 +189,7 @@ async fn without_a_key_v1_is_open_and_the_node_report_follows_the_status() {
 
 #[tokio::test]
 async fn the_read_only_key_allows_only_reads() {
-    let (base, _board) = start(board(), &["key"], TIMEOUT).await;
+    let (base, _board) = start(shared_status(), &["key"], TIMEOUT).await;
     let reader = Some(("api-key", "reader"));
     for path in [
         "/metrics",
@@ -221,7 +221,7 @@ async fn the_read_only_key_allows_only_reads() {
 
 #[tokio::test]
 async fn the_page_needs_no_key_and_contains_no_data() {
-    let (base, _board) = start(board(), &["key"], TIMEOUT).await;
+    let (base, _board) = start(shared_status(), &["key"], TIMEOUT).await;
     let (code, page) = get(format!("{base}/"), None).await;
     assert_eq!((code, page.as_str()), (200, crate::api::page::HTML));
     assert!(!page.contains("vectors"), "the name of the service");
@@ -229,7 +229,7 @@ async fn the_page_needs_no_key_and_contains_no_data() {
 
 #[tokio::test]
 async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
-    let mut one = board();
+    let mut one = shared_status();
     let raft = crate::runtime::status::Raft {
         term: 1,
         commit: 9,
@@ -254,7 +254,7 @@ async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
 
 #[tokio::test]
 async fn a_pause_needs_the_key_an_owner_a_reason_an_end_and_a_qdrant() {
-    let (base, _board) = start(board(), &["key"], Duration::from_secs(60)).await;
+    let (base, _board) = start(shared_status(), &["key"], Duration::from_secs(60)).await;
     let ask = async |body: &str, key: &str| post(format!("{base}/v1/pause"), key, body).await;
     let good = r#"{"owner":"on call","reason":"a restore","seconds":60}"#;
     assert_eq!(ask(good, "wrong").await.0, 401);
@@ -330,7 +330,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     let (client, keys) = qdrant().await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
-    let (base, _board) = serve_with(board(), &["key"], TIMEOUT, client, &env).await;
+    let (base, _board) = serve_with(shared_status(), &["key"], TIMEOUT, client, &env).await;
     let url = || format!("{base}/v1/backups");
     assert_eq!(post(url(), "wrong", ALL).await.0, 401);
     let header = Some(("api-key", "key"));
@@ -378,7 +378,7 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         ),
     ] {
         let (client, keys) = qdrant().await;
-        let (base, _board) = serve_with(board(), &[], TIMEOUT, client, &env).await;
+        let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, &env).await;
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
         assert_eq!(code, 409, "{text}");
         assert!(text.contains(expected), "{text}");
@@ -391,34 +391,34 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         .unwrap()
         .insert("entrypoint.pause".to_owned(), paused);
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
-    let (base, _board) = serve_with(board(), &[], TIMEOUT, client, &env).await;
+    let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, &env).await;
     let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
     assert_eq!(code, 409, "{text}");
     assert!(text.contains("ops") && text.contains("a move"), "{text}");
     // With Qdrant unreachable, the request cannot be checked.
-    let (base, _board) = start(board(), &[], TIMEOUT).await;
+    let (base, _board) = start(shared_status(), &[], TIMEOUT).await;
     assert_eq!(post(format!("{base}/v1/sets"), "", ALL).await.0, 503);
 }
 
 #[tokio::test]
 async fn a_stuck_loop_fails_the_liveness_check() {
-    let (base, _board) = start(board(), &[], Duration::ZERO).await;
+    let (base, _board) = start(shared_status(), &[], Duration::ZERO).await;
     assert_eq!(get(format!("{base}/livez"), None).await.0, 503);
 }
 
 #[tokio::test]
 async fn a_stuck_loop_fails_both_readiness_checks() {
-    let (base, board) = start(board(), &[], Duration::ZERO).await;
-    board.send_modify(|board| board.status.ready = true);
+    let (base, shared_status) = start(shared_status(), &[], Duration::ZERO).await;
+    shared_status.send_modify(|shared_status| shared_status.status.ready = true);
     assert_eq!(get(format!("{base}/readyz"), None).await.0, 503);
     assert!(grpc_check(&base).await.is_empty());
 }
 
 #[tokio::test]
 async fn the_grpc_health_check_reports_readiness_over_http_2() {
-    let (base, board) = start(board(), &["key"], TIMEOUT).await;
+    let (base, shared_status) = start(shared_status(), &["key"], TIMEOUT).await;
     for (ready, message) in [(false, &[][..]), (true, &[0, 0, 0, 0, 2, 8, 1])] {
-        board.send_modify(|board| board.status.ready = ready);
+        shared_status.send_modify(|shared_status| shared_status.status.ready = ready);
         assert_eq!(grpc_check(&base).await, message);
     }
 }

@@ -21,16 +21,16 @@ pub(crate) const ALARM_PREFIX: &str = "alarm_";
 
 /// Logs one line per interval until the process exits. `namespace` defaults to the service name.
 pub(crate) async fn run(
-    mut board: watch::Receiver<SharedStatus>,
+    mut shared_status: watch::Receiver<SharedStatus>,
     pause: Pause,
     namespace: Option<Name>,
 ) {
     let Pause::Every(pause) = pause else { return };
     loop {
-        let raised = raised_within(&mut board, pause).await;
+        let raised = raised_within(&mut shared_status, pause).await;
         let now = Timestamp::now();
         let line = {
-            let status = &board.borrow().status;
+            let status = &shared_status.borrow().status;
             let namespace = namespace.as_ref().map_or(&*status.service, Name::as_str);
             line(&raised, &super::collect(status, None, now), namespace, now)
         };
@@ -41,15 +41,15 @@ pub(crate) async fn run(
 /// Collects every alarm that is active at any moment of the interval. Some, such as cluster loss, clear too quickly to
 /// be sampled.
 pub(crate) async fn raised_within(
-    board: &mut watch::Receiver<SharedStatus>,
+    shared_status: &mut watch::Receiver<SharedStatus>,
     pause: Duration,
 ) -> BTreeSet<AlarmName> {
     let end = Instant::now() + pause;
     let mut all = BTreeSet::new();
     loop {
-        let seen = board.borrow_and_update().status.raised.clone();
+        let seen = shared_status.borrow_and_update().status.raised.clone();
         all.extend(seen.into_iter().map(|raised| raised.name));
-        match timeout_at(end, board.changed()).await {
+        match timeout_at(end, shared_status.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => {
                 sleep_until(end).await;

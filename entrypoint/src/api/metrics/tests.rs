@@ -21,7 +21,7 @@ use planner::repair::report::ClusterReport;
 use planner::time::Utc;
 
 use super::*;
-use crate::api::control_port::tests::board;
+use crate::api::control_port::tests::shared_status;
 use crate::platform::vitals::{Disk, Memory, Place};
 use crate::runtime::cluster::count_copies;
 use crate::runtime::status::Backup;
@@ -86,7 +86,7 @@ pub(crate) fn controller(shards: u32) -> Status {
         losses: Default::default(),
         service: ServiceView::default(),
     };
-    let mut status = board().status;
+    let mut status = shared_status().status;
     status.peer_id = Some(PeerId(1));
     let mut others = view.peers.clone();
     others.remove(&view.local_peer);
@@ -159,7 +159,7 @@ fn full() -> Status {
 
 #[test]
 fn unknown_values_are_omitted() {
-    let text = text(&board().status);
+    let text = text(&shared_status().status);
     assert!(text.contains("entrypoint_ready 0\n"), "{text}");
     for unknown in [
         "_age",
@@ -307,15 +307,17 @@ fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
 
 #[tokio::test(start_paused = true)]
 async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
-    let (sender, mut receiver) = tokio::sync::watch::channel(board());
+    let (sender, mut receiver) = tokio::sync::watch::channel(shared_status());
     let alarm = AlarmName::ALL[0];
     let collects = cloudwatch::raised_within(&mut receiver, Duration::from_millis(200));
     let raises = async {
-        sender.send_modify(|board| board.status.raised = vec![Raised::new(alarm, "for a moment")]);
+        sender.send_modify(|shared_status| {
+            shared_status.status.raised = vec![Raised::new(alarm, "for a moment")]
+        });
         // Yield twice, so that the collector runs regardless of the order in which `join!` polls.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
-        sender.send_modify(|board| board.status.raised.clear());
+        sender.send_modify(|shared_status| shared_status.status.raised.clear());
     };
     let (all, ()) = tokio::join!(collects, raises);
     assert_eq!(all, [alarm].into());

@@ -100,7 +100,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct PeersFile {
     store: StoreHandle,
-    board: watch::Receiver<SharedStatus>,
+    shared_status: watch::Receiver<SharedStatus>,
     ports: Ports,
     written: Option<Peers>,
 }
@@ -108,12 +108,12 @@ pub(crate) struct PeersFile {
 impl PeersFile {
     pub(crate) fn new(
         store: StoreHandle,
-        board: watch::Receiver<SharedStatus>,
+        shared_status: watch::Receiver<SharedStatus>,
         ports: Ports,
     ) -> Self {
         Self {
             store,
-            board,
+            shared_status,
             ports,
             written: None,
         }
@@ -123,7 +123,7 @@ impl PeersFile {
 impl LeaderJob for PeersFile {
     async fn step(&mut self) -> Next {
         let (peers, ours, task) = {
-            let status = &self.board.borrow().status;
+            let status = &self.shared_status.borrow().status;
             let peers = of(status, self.ports).filter(|_| status.controller.cluster.is_some());
             (peers, status.store_id.clone(), status.task.clone())
         };

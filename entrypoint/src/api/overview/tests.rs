@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::peers::{Peers, Ports, of as peers, write};
 use super::*;
-use crate::api::control_port::tests::board;
+use crate::api::control_port::tests::shared_status;
 use crate::api::metrics::tests::controller;
 use crate::store::records::StoreRecords;
 use crate::store::{DirectoryStore, StoreHandle};
@@ -31,7 +31,7 @@ fn replicas_refer_to_their_nodes_and_show_abnormal_states() {
 
 #[test]
 fn unknown_values_are_null() {
-    let overview = of(&board().status);
+    let overview = of(&shared_status().status);
     for unknown in ["cluster", "plan", "generation"] {
         assert_eq!(overview[unknown], Value::Null, "{unknown}");
     }
@@ -51,7 +51,7 @@ fn only_members_list_peer_addresses() {
         http: 6333,
         grpc: 6334,
     };
-    assert_eq!(peers(&board().status, ports), None);
+    assert_eq!(peers(&shared_status().status, ports), None);
     let mut status = controller(1);
     let mut others = (**status.seen.peers.as_ref().unwrap()).clone();
     others.retain(|id, _| *id == PeerId(2));

@@ -97,7 +97,7 @@ impl CollectionRestore<'_> {
         };
         enter(Phase::Placing);
         let holders = self.placed().await?;
-        let _exempt = RepairExemption::new(&self.context.board, name);
+        let _exempt = RepairExemption::new(&self.context.shared_status, name);
         enter(Phase::Loading);
         self.fill(&holders, &uuid).await?;
         enter(Phase::Comparing);
@@ -212,7 +212,7 @@ impl CollectionRestore<'_> {
             .remove(&self.source.entry.name)
             .unwrap_or_default();
         // Repair would replicate each filler shard.
-        let _exempt = RepairExemption::new(&self.context.board, name);
+        let _exempt = RepairExemption::new(&self.context.shared_status, name);
         for step in &order {
             self.ensure_ours(uuid).await?;
             let (key, shards, replicas) = match step {
@@ -308,15 +308,17 @@ impl CollectionRestore<'_> {
 struct RepairExemption<'a>(&'a channel::Sender<SharedStatus>, &'a CollectionName);
 
 impl<'a> RepairExemption<'a> {
-    fn new(board: &'a channel::Sender<SharedStatus>, name: &'a CollectionName) -> Self {
-        board.send_if_modified(|board| board.status.restore.filling.insert(name.clone()));
-        Self(board, name)
+    fn new(shared_status: &'a channel::Sender<SharedStatus>, name: &'a CollectionName) -> Self {
+        shared_status.send_if_modified(|shared_status| {
+            shared_status.status.restore.filling.insert(name.clone())
+        });
+        Self(shared_status, name)
     }
 }
 
 impl Drop for RepairExemption<'_> {
     fn drop(&mut self) {
         self.0
-            .send_if_modified(|board| board.status.restore.filling.remove(self.1));
+            .send_if_modified(|shared_status| shared_status.status.restore.filling.remove(self.1));
     }
 }

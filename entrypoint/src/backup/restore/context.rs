@@ -39,7 +39,7 @@ pub(super) struct RestoreContext {
     pub(super) sources: RestoreSources,
     /// The job for which `backup_store` is another cluster's.
     pub(super) other_store_job: Option<Token>,
-    pub(super) board: channel::Sender<SharedStatus>,
+    pub(super) shared_status: channel::Sender<SharedStatus>,
     pub(super) leadership: Leadership,
     /// The control port, on which every task serves backup files.
     pub(super) port: u16,
@@ -95,7 +95,7 @@ impl Baseline {
 
 impl RestoreContext {
     pub(super) fn scope(&self) -> Result<ClusterScope> {
-        let (store, generation) = cluster_view::place(&self.board)?;
+        let (store, generation) = cluster_view::place(&self.shared_status)?;
         Ok(ClusterScope { store, generation })
     }
 
@@ -111,8 +111,8 @@ impl RestoreContext {
 
     /// The oldest Qdrant version among the tasks. All replicas load the same file, so every version must support it.
     pub(super) fn oldest_qdrant(&self) -> String {
-        let board = self.board.borrow();
-        board
+        let shared_status = self.shared_status.borrow();
+        shared_status
             .status
             .oldest_qdrant
             .known()
@@ -194,7 +194,13 @@ impl RestoreContext {
     /// Observes the current state of the cluster.
     pub(super) async fn survey(&self, scope: &ClusterScope) -> StepResult<ClusterView> {
         let generation = &scope.generation;
-        Ok(cluster_view::survey(&self.client, &self.board, &self.leadership, generation).await?)
+        Ok(cluster_view::survey(
+            &self.client,
+            &self.shared_status,
+            &self.leadership,
+            generation,
+        )
+        .await?)
     }
 
     /// Waits for the next iteration of the reconcile loop, which brings new observations.
@@ -211,13 +217,13 @@ impl RestoreContext {
 
     /// Whether the controller has computed a repair plan after `since`, and its latest plan is empty.
     pub(super) fn repair_is_idle_since(&self, since: Instant) -> bool {
-        let planned = self.board.borrow().status.controller.planned;
+        let planned = self.shared_status.borrow().status.controller.planned;
         planned.is_some_and(|planned| planned > since) && !self.repair_is_active()
     }
 
     /// Whether the latest repair plan has actions, or no plan exists yet.
     pub(super) fn repair_is_active(&self) -> bool {
-        !self.board.borrow().status.controller.idle
+        !self.shared_status.borrow().status.controller.idle
     }
 
     pub(super) async fn manifest(&self, backup: BackupId) -> StepResult<BackupManifest> {
@@ -278,15 +284,15 @@ impl RestoreContext {
     pub(super) fn show_progress(&self, restored: &[bool]) {
         let all = restored.len();
         let done = restored.iter().filter(|done| **done).count();
-        self.board
-            .send_modify(|board| board.status.restore.progress = Some((done, all)));
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.restore.progress = Some((done, all)));
     }
 
     /// Publishes the current activity in the task's status.
     pub(super) fn show(&self, what: &str) {
-        self.board.send_if_modified(|board| {
-            let changed = board.status.restore.activity != what;
-            what.clone_into(&mut board.status.restore.activity);
+        self.shared_status.send_if_modified(|shared_status| {
+            let changed = shared_status.status.restore.activity != what;
+            what.clone_into(&mut shared_status.status.restore.activity);
             changed
         });
     }

@@ -155,7 +155,7 @@ impl Restore<'_, RestoreProgress> {
         self.complete_formation(&view).await?;
         // A task that joins later gets its replicas by shard transfer, which is slower.
         everything::enough_peers_are_here(&view, self.stalled > JOIN_TIMEOUT)?;
-        let oldest = context.board.borrow().status.oldest_qdrant.clone();
+        let oldest = context.shared_status.borrow().status.oldest_qdrant.clone();
         let catalog = BackupCatalog::read(
             &context.backup_store,
             &self.scope.store,

@@ -89,7 +89,7 @@ impl Restorer {
         client: Client,
         prober: Prober,
         sources: RestoreSources,
-        board: channel::Sender<SharedStatus>,
+        shared_status: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -98,7 +98,7 @@ impl Restorer {
                 backup_store: sources.own().clone(),
                 sources,
                 other_store_job: None,
-                board,
+                shared_status,
                 leadership,
                 port: config.control_port,
                 key: config.qdrant.api_key.clone(),
@@ -124,7 +124,7 @@ impl Restorer {
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,
-            Some(false) if self.idle.lasts(&self.context.board) => return Ok(Step::Idle),
+            Some(false) if self.idle.lasts(&self.context.shared_status) => return Ok(Step::Idle),
             Some(false) => {
                 let finished = everything::keep_finished(&self.context).await;
                 let baseline =
@@ -186,11 +186,13 @@ impl Restorer {
     }
 
     fn alarm(&self, alarm: Option<String>) {
-        self.context.board.send_if_modified(|board| {
-            let changed = board.status.restore.alarm != alarm;
-            board.status.restore.alarm = alarm;
-            changed
-        });
+        self.context
+            .shared_status
+            .send_if_modified(|shared_status| {
+                let changed = shared_status.status.restore.alarm != alarm;
+                shared_status.status.restore.alarm = alarm;
+                changed
+            });
     }
 }
 

@@ -97,7 +97,7 @@ impl<'a> Progress<'a> {
         let mut served: BTreeMap<_, _> = others
             .map(|(id, peer)| (*id, peer.details.served.unwrap_or(0)))
             .collect();
-        let us = self.context.board.borrow().status.peer_id;
+        let us = self.context.shared_status.borrow().status.peer_id;
         served.extend(us.map(|us| (us, self.context.backup_store.served())));
         served
     }

@@ -243,7 +243,7 @@ impl BackupScheduler {
     async fn survey(&self, cluster: &ClusterContext) -> Result<ClusterView> {
         cluster_view::survey(
             &self.client,
-            &self.board,
+            &self.shared_status,
             &self.leadership,
             &cluster.generation,
         )

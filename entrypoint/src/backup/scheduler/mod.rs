@@ -78,7 +78,7 @@ pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
     backup_store: BackupStore,
-    board: channel::Sender<SharedStatus>,
+    shared_status: channel::Sender<SharedStatus>,
     leadership: Leadership,
     /// `None` until the system time is valid.
     state: Option<SchedulerState>,
@@ -130,10 +130,10 @@ impl BackupScheduler {
         settings: Settings,
         client: Client,
         backup_store: BackupStore,
-        board: channel::Sender<SharedStatus>,
+        shared_status: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
-        let missed = board.borrow().status.backups.missed;
+        let missed = shared_status.borrow().status.backups.missed;
         let pruner = Pruner::new(
             backup_store.clone(),
             settings.task.clone(),
@@ -144,7 +144,7 @@ impl BackupScheduler {
             client,
             repository_pruning: RepositoryPruning::new(backup_store.clone()),
             backup_store,
-            board,
+            shared_status,
             leadership,
             state: None,
             pruner,
@@ -187,7 +187,7 @@ impl BackupScheduler {
         // Always check for a pause before anything is deleted.
         let prunes = self.pruner.is_behind() || !state.catalog.is_fresh(Instant::now());
         let (mut paused, mut stored_request) = (None, StoredRequest::Nothing);
-        if !state.idle.lasts(&self.board) || prunes {
+        if !state.idle.lasts(&self.shared_status) || prunes {
             paused = pause::read(&self.client).await?;
             stored_request = request::read(&self.client).await?;
             if paused.is_none() && matches!(stored_request, StoredRequest::Nothing) {
@@ -375,7 +375,7 @@ impl BackupScheduler {
             (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
         // Read this before the reload, so that the catalog includes the records of the checks on these packs.
         let checked = self
-            .board
+            .shared_status
             .borrow()
             .status
             .verification
@@ -472,7 +472,7 @@ impl BackupScheduler {
             let version = self.client.version().await?;
             *qdrant = Some(version);
         }
-        let (store, generation) = cluster_view::place(&self.board)?;
+        let (store, generation) = cluster_view::place(&self.shared_status)?;
         Ok(ClusterContext {
             store,
             generation,
@@ -504,9 +504,9 @@ impl BackupScheduler {
             alarm,
             missed: self.missed,
         };
-        self.board.send_if_modified(|board| {
-            let changed = board.status.backups != current;
-            board.status.backups = current;
+        self.shared_status.send_if_modified(|shared_status| {
+            let changed = shared_status.status.backups != current;
+            shared_status.status.backups = current;
             changed
         });
     }
@@ -553,8 +553,8 @@ impl LeaderJob for BackupScheduler {
             missed: self.missed,
             ..BackupStatus::default()
         };
-        self.board
-            .send_modify(|board| board.status.backups = status);
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.backups = status);
     }
 }
 

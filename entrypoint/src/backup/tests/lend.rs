@@ -21,7 +21,7 @@ use super::files::arrival;
 use super::sample::{self, PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::api::control_port;
-use crate::api::control_port::tests::{board, config, watching};
+use crate::api::control_port::tests::{config, shared_status, watching};
 use crate::backup::request::BackupRequests;
 use crate::backup::restore::loader::ReplicaLoader;
 use crate::backup::restore_request::RestoreRequests;
@@ -44,7 +44,7 @@ struct Port {
 
 impl Port {
     async fn open(file_server: FileServer, keys: &[&str]) -> Self {
-        let (sender, reader) = watch::channel(board());
+        let (sender, reader) = watch::channel(shared_status());
         let listener = control_port::bind("127.0.0.1:0".parse().unwrap())
             .await
             .unwrap();

@@ -24,11 +24,11 @@ pub(super) struct Awaited {
 pub(super) async fn awaited(
     client: &Client,
     backup_store: &BackupStore,
-    board: &channel::Sender<SharedStatus>,
+    shared_status: &channel::Sender<SharedStatus>,
 ) -> Result<Option<Awaited>> {
-    let (store, generation) = cluster_view::place(board)?;
+    let (store, generation) = cluster_view::place(shared_status)?;
     let record = ours(metadata::RESTORE.read(client).await?, &generation)?;
-    let oldest = board.borrow().status.oldest_qdrant.clone();
+    let oldest = shared_status.borrow().status.oldest_qdrant.clone();
     let (RestoreStep::Choose, Some(running)) = (next_restore_step(&record), oldest.known()) else {
         return Ok(None);
     };

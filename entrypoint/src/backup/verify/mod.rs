@@ -59,7 +59,7 @@ pub(crate) struct Parts {
     /// This task's ID.
     pub task: TaskId,
     /// The status that this task publishes.
-    pub board: channel::Sender<SharedStatus>,
+    pub shared_status: channel::Sender<SharedStatus>,
     /// The running backup, if any. Verification reads pause while there is one.
     pub calls: channel::Receiver<Option<BackupCall>>,
 }
@@ -85,11 +85,11 @@ pub(crate) fn start(
     });
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
     let pace = VerificationPace::of(between);
-    let (mode, client, store, board) = (
+    let (mode, client, store, shared_status) = (
         config.repair_mode,
         parts.client.clone(),
         parts.backup_store.clone(),
-        parts.board.clone(),
+        parts.shared_status.clone(),
     );
     let scheduler = leader::spawn(&leadership.clone(), move || {
         VerificationScheduler::new(
@@ -97,7 +97,7 @@ pub(crate) fn start(
             mode,
             client.clone(),
             store.clone(),
-            board.clone(),
+            shared_status.clone(),
             leadership.clone(),
         )
     });

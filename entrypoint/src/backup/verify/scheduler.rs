@@ -49,7 +49,7 @@ pub(crate) struct VerificationScheduler {
     mode: RepairMode,
     client: Client,
     backup_store: BackupStore,
-    board: channel::Sender<SharedStatus>,
+    shared_status: channel::Sender<SharedStatus>,
     leadership: Leadership,
     backups: BackupCatalog,
     /// The verifications that ended without a result, and when.
@@ -96,7 +96,7 @@ impl VerificationScheduler {
         mode: RepairMode,
         client: Client,
         backup_store: BackupStore,
-        board: channel::Sender<SharedStatus>,
+        shared_status: channel::Sender<SharedStatus>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -104,7 +104,7 @@ impl VerificationScheduler {
             mode,
             client,
             backup_store,
-            board,
+            shared_status,
             leadership,
             backups: BackupCatalog::with_files(),
             tried: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl VerificationScheduler {
             bail!("backup verification is disabled in dry-run mode");
         }
         let awaited = match leader.restoring {
-            true => awaited(&self.client, &self.backup_store, &self.board).await?,
+            true => awaited(&self.client, &self.backup_store, &self.shared_status).await?,
             false => None,
         };
         if leader.restoring && awaited.is_none() {
@@ -145,7 +145,7 @@ impl VerificationScheduler {
         if self.idle_since.elapsed() < self.pace.between && !skips_pause {
             return Ok(());
         }
-        if self.board.borrow().status.backups.running.is_some() {
+        if self.shared_status.borrow().status.backups.running.is_some() {
             bail!("backup verification is waiting for the running backup");
         }
         if restore_request::is_running(&self.client).await? {
@@ -155,8 +155,8 @@ impl VerificationScheduler {
         let listed = self.backup_store.backups().await?;
         if listed.is_empty() {
             // An operator may have deleted the backups that an alarm is about.
-            self.board.send_if_modified(|board| {
-                !std::mem::take(&mut board.status.verification.attention).is_empty()
+            self.shared_status.send_if_modified(|shared_status| {
+                !std::mem::take(&mut shared_status.status.verification.attention).is_empty()
             });
             self.idle_since = Instant::now();
             return Ok(());
@@ -171,7 +171,7 @@ impl VerificationScheduler {
             false => BTreeSet::new(),
         };
         self.suspects.observe(doubted, &listed, &backups);
-        let room = largest_room(&leader, &self.board.borrow().status.details);
+        let room = largest_room(&leader, &self.shared_status.borrow().status.details);
         let now = wall_clock()?;
         self.publish_status(&backups, &identity.running, room, now);
         let retry_delay = match awaited {
@@ -219,9 +219,14 @@ impl VerificationScheduler {
         if next(&backups).as_ref() != Some(&work) {
             return Ok(());
         }
-        let (_, generation) = cluster_view::place(&self.board)?;
-        let view =
-            cluster_view::survey(&self.client, &self.board, &self.leadership, &generation).await?;
+        let (_, generation) = cluster_view::place(&self.shared_status)?;
+        let view = cluster_view::survey(
+            &self.client,
+            &self.shared_status,
+            &self.leadership,
+            &generation,
+        )
+        .await?;
         let bytes = bytes(&backups, &work);
         let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
         let running = awaited.map_or(identity.running, |awaited| awaited.running);
@@ -251,8 +256,8 @@ impl VerificationScheduler {
 
     /// Checks the progress of the assigned verification.
     async fn follow(&mut self, leader: &LeaderContext) -> Result<()> {
-        let ours = self.board.borrow().status.details.clone();
-        let us = self.board.borrow().status.peer_id;
+        let ours = self.shared_status.borrow().status.details.clone();
+        let us = self.shared_status.borrow().status.peer_id;
         let Some(assignment) = &mut self.assignment else {
             return Ok(());
         };
@@ -338,7 +343,7 @@ impl VerificationScheduler {
 
     async fn identity(&self) -> Result<ClusterIdentity> {
         let running = self.client.version().await?;
-        let (store, _) = cluster_view::place(&self.board)?;
+        let (store, _) = cluster_view::place(&self.shared_status)?;
         Ok(ClusterIdentity { store, running })
     }
 
@@ -358,8 +363,8 @@ impl VerificationScheduler {
         let overdue = self.test_restores.alarm(&self.pace, backups, now);
         let attention: Vec<_> = corrupt.into_iter().chain(overdue).collect();
         let checked_packs = self.suspects.checked_packs(backups);
-        self.board.send_if_modified(|board| {
-            let status = &mut board.status;
+        self.shared_status.send_if_modified(|shared_status| {
+            let status = &mut shared_status.status;
             let changed = status.verification.ages != known
                 || status.verification.alarm != failure
                 || status.verification.attention != attention;
@@ -379,8 +384,8 @@ impl VerificationScheduler {
             .map(|assignment| assignment.order.clone());
         let waits = self.wait_reason.text().map(str::to_owned);
         let waits = waits.unwrap_or_default();
-        self.board.send_if_modified(|board| {
-            let status = &mut board.status;
+        self.shared_status.send_if_modified(|shared_status| {
+            let status = &mut shared_status.status;
             let changed =
                 status.details.verification.order != order || status.verification.waits != waits;
             status.details.verification.order = order;
@@ -407,9 +412,9 @@ impl LeaderJob for VerificationScheduler {
     }
 
     fn end(&mut self) {
-        self.board.send_modify(|board| {
-            board.status.verification = VerificationStatus::default();
-            board.status.details.verification.order = None;
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.verification = VerificationStatus::default();
+            shared_status.status.details.verification.order = None;
         });
     }
 }

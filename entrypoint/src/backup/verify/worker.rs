@@ -45,7 +45,7 @@ pub(crate) struct Verifier {
     /// The client for the local Qdrant.
     client: Client,
     task: TaskId,
-    board: channel::Sender<SharedStatus>,
+    shared_status: channel::Sender<SharedStatus>,
     /// The running backup, if any.
     calls: channel::Receiver<Option<BackupCall>>,
     scratch_folder: ScratchFolder,
@@ -65,14 +65,14 @@ impl Verifier {
             backup_store,
             client,
             task,
-            board,
+            shared_status,
             calls,
         } = parts;
         Self {
             backup_store,
             client,
             task,
-            board,
+            shared_status,
             calls,
             scratch_folder,
             program,
@@ -308,8 +308,8 @@ impl Verifier {
             order: order.clone(),
             stands,
         };
-        self.board.send_modify(|board| {
-            board.status.details.verification.answer = Some(answer);
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.details.verification.answer = Some(answer);
         });
     }
 
@@ -332,8 +332,8 @@ impl Verifier {
                 );
             }
             last_logged = why;
-            self.board.send_if_modified(|board| {
-                let known = &mut board.status.details.verification.room;
+            self.shared_status.send_if_modified(|shared_status| {
+                let known = &mut shared_status.status.details.verification.room;
                 let changed = *known != room;
                 *known = room;
                 changed

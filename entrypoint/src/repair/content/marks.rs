@@ -2,19 +2,22 @@
 
 use planner::names::ShardRef;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::missing_writes::IncompleteCopies;
+use planner::repair::missing_writes::IncompleteReplicas;
 
 use crate::runtime::status::SharedStatus;
 
 /// The marks as of the controller's last iteration.
-pub(super) fn shown_marks(board: &SharedStatus, shard: &ShardRef) -> Option<IncompleteCopies> {
+pub(super) fn shown_marks(
+    shared_status: &SharedStatus,
+    shard: &ShardRef,
+) -> Option<IncompleteReplicas> {
     Some(marks_of(
-        &board.status.controller.cluster.as_ref()?.view,
+        &shared_status.status.controller.cluster.as_ref()?.view,
         shard,
     ))
 }
 
-pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteCopies {
+pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteReplicas {
     let replicas = view
         .shard(shard)
         .into_iter()

@@ -115,13 +115,13 @@ impl ContentVerifier {
 
     /// `None` while a repair is in progress, or the controller cannot read all collections.
     fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
-        let board = self.findings.board.borrow();
-        let cluster = board
+        let shared_status = self.findings.shared_status.borrow();
+        let cluster = shared_status
             .status
             .controller
             .cluster
             .as_ref()
-            .filter(|_| board.status.controller.complete)?;
+            .filter(|_| shared_status.status.controller.complete)?;
         let shards = cluster.view.known().flat_map(|(name, collection)| {
             let replicated = collection
                 .shards
@@ -138,8 +138,8 @@ impl ContentVerifier {
     /// The delay between two full comparisons of a shard. It grows with the number of collections, to keep the load on
     /// an idle cluster low.
     fn rest(&self) -> Duration {
-        let board = self.findings.board.borrow();
-        let collections = board
+        let shared_status = self.findings.shared_status.borrow();
+        let collections = shared_status
             .status
             .controller
             .cluster
@@ -161,7 +161,7 @@ impl ContentVerifier {
     /// Waits until the shard can be compared.
     async fn wait_for_replicas(&self, shard: &ShardRef) -> Replicas {
         loop {
-            let replicas = comparable(&self.findings.board.borrow(), shard);
+            let replicas = comparable(&self.findings.shared_status.borrow(), shard);
             if let Some(replicas) = replicas {
                 return replicas;
             }
@@ -176,8 +176,9 @@ impl ContentVerifier {
         replicas: &Replicas,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        let mut board = self.findings.board.subscribe();
-        let changed = board.wait_for(|board| comparable(board, shard).as_ref() != Some(replicas));
+        let mut shared_status = self.findings.shared_status.subscribe();
+        let changed = shared_status
+            .wait_for(|shared_status| comparable(shared_status, shard).as_ref() != Some(replicas));
         tokio::select! {
             biased;
             () = async { drop(changed.await) } => anyhow::bail!("the shard's replicas have changed"),
@@ -189,9 +190,9 @@ impl ContentVerifier {
     async fn fresh_view(&self) -> anyhow::Result<ClusterView> {
         let leadership = self.leadership.borrow().clone();
         let leadership = leadership.ok_or(observe_cluster::SurveyError::NotLeader)?;
-        let clocks = Timers::default();
+        let timers = Timers::default();
         let (mut view, _) =
-            observe_cluster::survey(&self.client, &leadership, &clocks, Duration::ZERO).await?;
+            observe_cluster::survey(&self.client, &leadership, &timers, Duration::ZERO).await?;
         Incomplete::read(&self.client).await?.mark(&mut view);
         Ok(view)
     }
@@ -226,10 +227,12 @@ impl ContentVerifier {
 
     /// Updates metrics in the status without notifying its watchers.
     fn update_status(&self, change: impl FnOnce(&mut Status)) {
-        self.findings.board.send_if_modified(|board| {
-            change(&mut board.status);
-            false
-        });
+        self.findings
+            .shared_status
+            .send_if_modified(|shared_status| {
+                change(&mut shared_status.status);
+                false
+            });
     }
 }
 
@@ -260,9 +263,9 @@ impl LeaderJob for ShardLoops {
 }
 
 /// The shard's replicas, if the controller is not paused and has nothing to repair.
-fn comparable(board: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
-    let cluster = board.status.controller.cluster.as_ref()?;
-    let idle = board.status.controller.complete && cluster.view.paused.is_none();
+fn comparable(shared_status: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
+    let cluster = shared_status.status.controller.cluster.as_ref()?;
+    let idle = shared_status.status.controller.complete && cluster.view.paused.is_none();
     active_replicas(&cluster.view, shard).filter(|_| idle)
 }
 

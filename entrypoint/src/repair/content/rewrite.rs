@@ -59,11 +59,12 @@ pub(super) async fn replica(
 }
 
 async fn wait_for_mark(reader: &Reader, target: PeerId, marked: bool) -> Result<()> {
-    let mut board = reader.verifier.findings.board.subscribe();
-    let shown = |board: &SharedStatus| {
-        shown_marks(board, &reader.shard).is_some_and(|marks| marks.contains_key(&target) == marked)
+    let mut shared_status = reader.verifier.findings.shared_status.subscribe();
+    let shown = |shared_status: &SharedStatus| {
+        shown_marks(shared_status, &reader.shard)
+            .is_some_and(|marks| marks.contains_key(&target) == marked)
     };
-    let waited = tokio::time::timeout(MARK_TIMEOUT, board.wait_for(shown)).await;
+    let waited = tokio::time::timeout(MARK_TIMEOUT, shared_status.wait_for(shown)).await;
     drop(waited.context("the controller has not recorded the replica's mark")??);
     Ok(())
 }

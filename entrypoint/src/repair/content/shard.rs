@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use planner::names::ShardRef;
 use planner::repair::content::{Confirmed, Replaced, Tally, Verdict};
-use planner::repair::missing_writes::IncompleteCopies;
+use planner::repair::missing_writes::IncompleteReplicas;
 use qdrant_api::PointId;
 
 use super::marks::{marks_of, shown_marks};
@@ -52,13 +52,16 @@ struct Scan {
     /// The ranges in which the replicas were not identical, perhaps only because of writes in flight.
     suspects: Vec<IdRange>,
     /// The replicas' marks when the scan began.
-    marks: IncompleteCopies,
+    marks: IncompleteReplicas,
 }
 
 async fn scan(reader: &mut Reader) -> Scan {
     reader.period = throttle::COMPARING;
-    let marks =
-        shown_marks(&reader.verifier.findings.board.borrow(), &reader.shard).unwrap_or_default();
+    let marks = shown_marks(
+        &reader.verifier.findings.shared_status.borrow(),
+        &reader.shard,
+    )
+    .unwrap_or_default();
     let (mut suspects, mut rest) = (Vec::new(), Some(IdRange::default()));
     while let Some(range) = &rest {
         let replicas = reader.verifier.wait_for_replicas(&reader.shard).await;
@@ -96,7 +99,7 @@ async fn vote_and_act(
     replaced: &mut Replaced,
 ) -> Result<Verdict> {
     let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
-    let marks = shown_marks(&verifier.findings.board.borrow(), &shard);
+    let marks = shown_marks(&verifier.findings.shared_status.borrow(), &shard);
     let marks = marks.context("this task is no longer the leader")?;
     let mut tally = Tally::new(
         replicas.keys().copied().collect(),

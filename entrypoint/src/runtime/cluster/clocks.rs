@@ -10,13 +10,13 @@ use qdrant_api::CollectionParams;
 
 use super::unchanged_cluster::UnchangedCluster;
 
-type CopyKey = (CollectionName, ShardId, PeerId);
+type ReplicaKey = (CollectionName, ShardId, PeerId);
 type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
 
 /// The timers after one survey, that is, one read of the cluster's state. All start at zero.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
-    inactive_for: BTreeMap<CopyKey, Duration>,
+    inactive_for: BTreeMap<ReplicaKey, Duration>,
     stalled: BTreeMap<TransferKey, (String, Duration)>,
     unlisted: BTreeMap<PeerId, Duration>,
     params: BTreeMap<CollectionName, CollectionParams>,
@@ -49,7 +49,7 @@ impl Timers {
 
 impl Running<'_> {
     /// Returns how long this replica has been in a state other than Active.
-    pub(crate) fn inactive_for(&mut self, key: CopyKey, active: bool) -> Duration {
+    pub(crate) fn inactive_for(&mut self, key: ReplicaKey, active: bool) -> Duration {
         if active {
             return Duration::ZERO;
         }
@@ -138,7 +138,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn copy() -> CopyKey {
+    fn copy() -> ReplicaKey {
         (CollectionName::from("c"), ShardId(0), PeerId(1))
     }
 
@@ -149,26 +149,26 @@ mod tests {
 
     #[test]
     fn timers_advance_and_reset_on_change() {
-        let mut clocks = Timers::default();
+        let mut timers = Timers::default();
         for expected in 0..3 {
-            let mut running = clocks.run(SECOND);
+            let mut running = timers.run(SECOND);
             assert_eq!(running.inactive_for(copy(), false), SECOND * expected);
             let comment = format!("Transferring (5/9), started {expected}s ago");
             assert_eq!(
                 running.stalled(transfer(), Some(&comment)),
                 SECOND * expected
             );
-            clocks = running.end();
+            timers = running.end();
         }
-        let mut running = clocks.run(SECOND);
+        let mut running = timers.run(SECOND);
         assert_eq!(running.inactive_for(copy(), true), Duration::ZERO);
         assert_eq!(
             running.stalled(transfer(), Some("Transferring (6/9), started 3s ago")),
             Duration::ZERO
         );
-        clocks = running.end();
+        timers = running.end();
         assert_eq!(
-            clocks.run(SECOND).inactive_for(copy(), false),
+            timers.run(SECOND).inactive_for(copy(), false),
             Duration::ZERO
         );
     }
@@ -181,40 +181,40 @@ mod tests {
             replication_factor: 3,
             write_consistency_factor: 2,
         };
-        let mut clocks = Timers::default();
-        assert_eq!(clocks.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
+        let mut timers = Timers::default();
+        assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
         for response in [Ok(three), Err("hangs"), Err("hangs")] {
-            let mut running = clocks.run(SECOND);
+            let mut running = timers.run(SECOND);
             assert_eq!(running.params(&name, response), Ok(three));
             assert_eq!(running.remembered.contains(&name), response.is_err());
-            clocks = running.end();
+            timers = running.end();
         }
         // A survey in which the collection does not exist.
-        clocks = clocks.run(SECOND).end();
-        assert_eq!(clocks.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
+        timers = timers.run(SECOND).end();
+        assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
     }
 
     #[test]
     fn a_transfer_without_reported_progress_is_never_stalled() {
-        let mut clocks = Timers::default();
+        let mut timers = Timers::default();
         for comment in [None, Some("Recovering"), Some("in (some) words")] {
             for _ in 0..3 {
-                let mut running = clocks.run(SECOND);
+                let mut running = timers.run(SECOND);
                 assert_eq!(running.stalled(transfer(), comment), Duration::ZERO);
-                clocks = running.end();
+                timers = running.end();
             }
         }
     }
 
     #[test]
     fn a_failed_survey_keeps_the_timers() {
-        let clocks = Timers::default();
-        let mut running = clocks.run(SECOND);
+        let timers = Timers::default();
+        let mut running = timers.run(SECOND);
         running.inactive_for(copy(), false);
-        let clocks = running.end();
-        drop(clocks.run(SECOND));
+        let timers = running.end();
+        drop(timers.run(SECOND));
         assert_eq!(
-            clocks.run(SECOND * 2).inactive_for(copy(), false),
+            timers.run(SECOND * 2).inactive_for(copy(), false),
             SECOND * 2
         );
     }

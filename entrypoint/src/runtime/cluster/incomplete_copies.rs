@@ -19,7 +19,7 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.incomplete")
 /// The replicas that are known to be missing data.
 #[derive(Debug, Default)]
 pub(crate) struct Incomplete {
-    replicas: BTreeMap<ShardRef, missing_writes::IncompleteCopies>,
+    replicas: BTreeMap<ShardRef, missing_writes::IncompleteReplicas>,
     recorded: Vec<Entry>,
     /// The transfers that this controller has started.
     pending: Vec<PendingReplica>,
@@ -50,7 +50,7 @@ impl Incomplete {
     /// The local Qdrant does not respond, or the stored value is invalid.
     pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = KEY.read_or_default(client).await?;
-        let mut replicas: BTreeMap<_, missing_writes::IncompleteCopies> = BTreeMap::new();
+        let mut replicas: BTreeMap<_, missing_writes::IncompleteReplicas> = BTreeMap::new();
         for entry in &recorded {
             let replicas = replicas.entry(entry.shard.clone()).or_default();
             replicas.insert(entry.peer, entry.lacks);
@@ -184,7 +184,7 @@ impl Incomplete {
     }
 }
 
-fn inherit(replicas: &mut missing_writes::IncompleteCopies, from: PeerId, to: PeerId) {
+fn inherit(replicas: &mut missing_writes::IncompleteReplicas, from: PeerId, to: PeerId) {
     if let Some(lacks) = replicas.get(&from).copied() {
         replicas.entry(to).or_insert(lacks);
     }

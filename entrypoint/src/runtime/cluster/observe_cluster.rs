@@ -43,22 +43,22 @@ pub(crate) enum SurveyError {
     NotLeader,
 }
 
-/// Reads the cluster's state, `step` after the survey that produced `clocks`. Returns the view and the updated timers.
+/// Reads the cluster's state, `step` after the survey that produced `timers`. Returns the view and the updated timers.
 /// Does not check whether Raft can commit.
 pub(crate) async fn survey(
     client: &Client,
     context: &LeaderContext,
-    clocks: &Timers,
+    timers: &Timers,
     step: Duration,
 ) -> Result<(ClusterView, Timers), SurveyError> {
-    survey_of(client, context, clocks, step, None).await
+    survey_of(client, context, timers, step, None).await
 }
 
 /// Like [`survey`]. With a `focus`, other collections that were idle in the last survey are not read again.
 pub(crate) async fn survey_of(
     client: &Client,
     context: &LeaderContext,
-    clocks: &Timers,
+    timers: &Timers,
     step: Duration,
     focus: Option<&BTreeSet<CollectionName>>,
 ) -> Result<(ClusterView, Timers), SurveyError> {
@@ -70,14 +70,14 @@ pub(crate) async fn survey_of(
         Cluster::Enabled(info) if info.leads_itself() => info,
         _ => return Err(SurveyError::NotLeader),
     };
-    let mut running = clocks.run(step);
-    let agreed = match clocks.cache.holds(&info, step) {
-        Some(agreed) => {
+    let mut running = timers.run(step);
+    let committed = match timers.cache.holds(&info, step) {
+        Some(committed) => {
             running.go_on();
-            agreed
+            committed
         }
         None => {
-            let unasked = focus.map(|focus| clocks.cache.quiet_beside(focus));
+            let unasked = focus.map(|focus| timers.cache.quiet_beside(focus));
             Arc::new(
                 ask(
                     client,
@@ -93,15 +93,15 @@ pub(crate) async fn survey_of(
     let local_peer = PeerId(info.peer_id);
     let unseen = |(id, uri): (&u64, &PeerUri)| (PeerId(*id), unseen(uri.address().unwrap_or("")));
     let peers = info.peers.iter().map(unseen).collect();
-    let cluster_identity = agreed.cluster_identity.as_ref();
+    let cluster_identity = committed.cluster_identity.as_ref();
     let mut view = ClusterView {
         local_peer,
         commits: Observed::Unknown("not checked yet".to_owned()),
-        paused: agreed.paused.clone(),
+        paused: committed.paused.clone(),
         wanted_tasks: Some(context.wanted_tasks),
         peers,
         age,
-        collections: agreed.collections.clone(),
+        collections: committed.collections.clone(),
         losses: BTreeSet::new(),
         service: ServiceView {
             wanted_revision: context.wanted_revision.clone(),
@@ -112,11 +112,11 @@ pub(crate) async fn survey_of(
             survivors: cluster_identity
                 .map(|cluster_identity| cluster_identity.survivors.clone())
                 .unwrap_or_default(),
-            remembered: agreed.remembered.clone(),
+            remembered: committed.remembered.clone(),
             ..ServiceView::default()
         },
     };
-    match &agreed.orders {
+    match &committed.orders {
         Observed::Known(orders) => view.service.orders.clone_from(orders),
         Observed::Unknown(why) => view.service.orders_unread = Some(why.clone()),
     }
@@ -125,13 +125,13 @@ pub(crate) async fn survey_of(
         let lasted = running.unlisted(peer);
         view.service.unlisted.insert(peer, lasted);
     }
-    let losses = agreed
+    let losses = committed
         .losses
         .iter()
         .filter(|shard| still_lost(&view, shard));
     view.losses = losses.cloned().collect();
     let mut after = running.end();
-    after.cache = clocks.cache.next(&info, step, agreed);
+    after.cache = timers.cache.next(&info, step, committed);
     Ok((view, after))
 }
 
@@ -139,14 +139,14 @@ async fn ask(
     client: &Client,
     info: &ClusterInfo,
     context: &LeaderContext,
-    clocks: &mut Running<'_>,
+    timers: &mut Running<'_>,
     unasked: Collections,
 ) -> Result<CommittedState, SurveyError> {
     let losses = BTreeSet::from_iter(metadata::LOSSES.read_or_default(client).await?);
     let collections = match client.collections().await {
         Ok(names) => {
             let sources = Some(Sources::of(client, info, context));
-            let all = collections(client, names, unasked, sources, &losses, clocks);
+            let all = collections(client, names, unasked, sources, &losses, timers);
             Observed::Known(all.await)
         }
         Err(error) => Observed::Unknown(crate::log::chain(&error)),
@@ -157,7 +157,7 @@ async fn ask(
         paused: pause::read(client).await?,
         orders: observed(metadata::ORDERS.read_or_default(client).await),
         cluster_identity: metadata::CLUSTER_IDENTITY.read(client).await?,
-        remembered: std::mem::take(&mut clocks.remembered),
+        remembered: std::mem::take(&mut timers.remembered),
     })
 }
 
@@ -185,10 +185,10 @@ pub(crate) fn add_peers(view: &mut ClusterView, context: &LeaderContext) {
 
 /// Reads the replicas of all collections from the local Qdrant, without timers or caching.
 pub(crate) async fn read_replicas(client: &Client) -> Observed<Collections> {
-    let clocks = Timers::default();
+    let timers = Timers::default();
     match client.collections().await {
         Ok(names) => {
-            let mut running = clocks.run(Duration::ZERO);
+            let mut running = timers.run(Duration::ZERO);
             let none = BTreeSet::new();
             Observed::Known(
                 collections(client, names, Collections::new(), None, &none, &mut running).await,
@@ -261,7 +261,7 @@ async fn collections(
     mut unasked: Collections,
     sources: Option<Sources<'_>>,
     recorded: &BTreeSet<ShardRef>,
-    clocks: &mut Running<'_>,
+    timers: &mut Running<'_>,
 ) -> Collections {
     let mut all = Collections::new();
     names.retain(|name| {
@@ -269,16 +269,16 @@ async fn collections(
         let Some(before) = unasked.remove(&name) else {
             return true;
         };
-        clocks.remember(&name);
+        timers.remember(&name);
         all.insert(name, before);
         false
     });
     let focused = !all.is_empty();
     if !focused {
-        all = settled_collections::take(client, &mut names, clocks).await;
+        all = settled_collections::take(client, &mut names, timers).await;
     }
     // The request for parameters covers all collections, so a focused survey sends it only for a new one.
-    let is_new = |name: &String| !clocks.knows(&name.as_str().into());
+    let is_new = |name: &String| !timers.knows(&name.as_str().into());
     let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {
         match needed {
@@ -304,7 +304,7 @@ async fn collections(
             Ok(params) => params.get(&name.0).copied().ok_or_else(missing_params),
             Err(error) => Err(crate::log::chain(error)),
         };
-        let params = clocks.params(&name, fetched);
+        let params = timers.params(&name, fetched);
         let collection = match (cluster, params) {
             // The collection was deleted after it was listed.
             (Err(error), _) if error.is_not_found() => continue,
@@ -312,7 +312,7 @@ async fn collections(
             (_, Err(why)) => Observed::Unknown(why),
             (Ok(mut cluster), Ok(params)) => {
                 cluster.take_promoted();
-                Observed::Known(collection(&name, &cluster, &params, recorded, clocks))
+                Observed::Known(collection(&name, &cluster, &params, recorded, timers))
             }
         };
         all.insert(name, collection);
@@ -329,7 +329,7 @@ fn collection(
     cluster: &CollectionCluster,
     params: &CollectionParams,
     recorded: &BTreeSet<ShardRef>,
-    clocks: &mut Running<'_>,
+    timers: &mut Running<'_>,
 ) -> Collection {
     let mut shards: BTreeMap<ShardId, Shard> = BTreeMap::new();
     for replica in cluster.replicas() {
@@ -341,7 +341,7 @@ fn collection(
                 other => ReplicaState::Other(format!("{other:?}")),
             },
             bytes: None,
-            inactive_for: clocks.inactive_for((name.clone(), shard, peer), active),
+            inactive_for: timers.inactive_for((name.clone(), shard, peer), active),
             missing_data: None,
         };
         shards.entry(shard).or_default().replicas.insert(peer, copy);
@@ -368,7 +368,7 @@ fn collection(
             to,
             sync: transfer.sync,
             files: transfer.method.as_deref() == Some("snapshot"),
-            stalled: clocks.stalled((name.clone(), shard, from, to), transfer.comment.as_deref()),
+            stalled: timers.stalled((name.clone(), shard, from, to), transfer.comment.as_deref()),
         }
     });
     Collection {

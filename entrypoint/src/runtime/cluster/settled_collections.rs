@@ -19,7 +19,7 @@ pub(crate) const FEW: usize = 20;
 pub(crate) async fn take(
     client: &Client,
     names: &mut Vec<String>,
-    clocks: &mut Running<'_>,
+    timers: &mut Running<'_>,
 ) -> Collections {
     if names.len() <= FEW {
         return Collections::new();
@@ -38,7 +38,7 @@ pub(crate) async fn take(
             return true;
         };
         let name = CollectionName(name.clone());
-        clocks.record_params(&name, found.params);
+        timers.record_params(&name, found.params);
         taken.insert(name, Observed::Known(collection(found)));
         false
     });

@@ -26,7 +26,7 @@ type Index = (u64, u64, u64);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnchangedCluster {
     index: Option<Index>,
-    agreed: Option<Arc<CommittedState>>,
+    committed: Option<Arc<CommittedState>>,
     age: Duration,
     idle: bool,
 }
@@ -38,31 +38,31 @@ impl UnchangedCluster {
         let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
         let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
-        self.agreed.clone().filter(|_| fresh && same)
+        self.committed.clone().filter(|_| fresh && same)
     }
 
     /// Returns the collections that were idle in the last survey, except those in `focus`.
     pub(crate) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
         let all = self
-            .agreed
+            .committed
             .iter()
-            .filter_map(|agreed| agreed.collections.known())
+            .filter_map(|committed| committed.collections.known())
             .flatten();
         all.filter(|(name, collection)| is_quiet(collection) && !focus.contains(*name))
             .map(|(name, collection)| (name.clone(), collection.clone()))
             .collect()
     }
 
-    /// Returns the cache after a survey that found `agreed`. Qdrant briefly reports a new commit index before it counts
-    /// the operation as pending, so the long lifetime applies only once the same index was seen twice.
+    /// Returns the cache after a survey that found `committed`. Qdrant briefly reports a new commit index before it
+    /// counts the operation as pending, so the long lifetime applies only once the same index was seen twice.
     pub(crate) fn next(
         &self,
         info: &ClusterInfo,
         step: Duration,
-        agreed: Arc<CommittedState>,
+        committed: Arc<CommittedState>,
     ) -> Self {
-        let before = self.agreed.as_ref();
-        if before.is_some_and(|before| Arc::ptr_eq(before, &agreed)) {
+        let before = self.committed.as_ref();
+        if before.is_some_and(|before| Arc::ptr_eq(before, &committed)) {
             let age = self.age.saturating_add(step);
             return Self {
                 age,
@@ -74,8 +74,8 @@ impl UnchangedCluster {
         Self {
             index,
             age: Duration::ZERO,
-            idle: same && !step.is_zero() && is_idle(&agreed),
-            agreed: Some(agreed),
+            idle: same && !step.is_zero() && is_idle(&committed),
+            committed: Some(committed),
         }
     }
 }
@@ -86,11 +86,11 @@ fn index(info: &ClusterInfo) -> Option<Index> {
 }
 
 /// Whether everything was readable and nothing can change without a Raft entry.
-fn is_idle(agreed: &CommittedState) -> bool {
-    let all = agreed.collections.known();
-    agreed.paused.is_none()
-        && agreed.orders.known().is_some()
-        && agreed.remembered.is_empty()
+fn is_idle(committed: &CommittedState) -> bool {
+    let all = committed.collections.known();
+    committed.paused.is_none()
+        && committed.orders.known().is_some()
+        && committed.remembered.is_empty()
         && all.is_some_and(|all| all.values().all(is_quiet))
 }
 
@@ -125,7 +125,7 @@ mod tests {
         }
     }
 
-    fn agreed(state: &str, transfers: &str) -> CommittedState {
+    fn committed(state: &str, transfers: &str) -> CommittedState {
         let collection = surveyed(&format!(
             r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],"remote_shards":[],
             "local_shards":[{{"shard_id":0,"points_count":1,"state":"{state}"}}]}}"#
@@ -136,11 +136,11 @@ mod tests {
         }
     }
 
-    /// Returns how many seconds `agreed` stays cached after two surveys, two seconds apart, have found it.
-    fn lasts(agreed: &CommittedState) -> u64 {
+    /// Returns how many seconds `committed` stays cached after two surveys, two seconds apart, have found it.
+    fn lasts(committed: &CommittedState) -> u64 {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            cache = cache.next(&info(7, 0), SECOND * 2, Arc::new(agreed.clone()));
+            cache = cache.next(&info(7, 0), SECOND * 2, Arc::new(committed.clone()));
             let seconds = (1..).find(|n| cache.holds(&info(7, 0), SECOND * *n).is_none());
             assert!(
                 cache.idle || seconds == Some(2),
@@ -153,10 +153,10 @@ mod tests {
 
     #[test]
     fn only_an_idle_cluster_is_cached_for_long() {
-        assert_eq!(lasts(&agreed("Active", "")), 600);
-        assert_eq!(lasts(&agreed("Dead", "")), 2);
+        assert_eq!(lasts(&committed("Active", "")), 600);
+        assert_eq!(lasts(&committed("Dead", "")), 2);
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
-        assert_eq!(lasts(&agreed("Active", transfer)), 2);
+        assert_eq!(lasts(&committed("Active", transfer)), 2);
         let unread = Observed::Unknown("timed out".to_owned());
         let collections = Observed::Known(BTreeMap::from([("c".into(), unread)]));
         let unread = CommittedState {
@@ -185,7 +185,7 @@ mod tests {
             ("Dead", "", "other", 0),
             ("Active", transfer, "other", 0),
         ] {
-            let seen = Arc::new(agreed(state, transfers));
+            let seen = Arc::new(committed(state, transfers));
             let cache = UnchangedCluster::default().next(&info(7, 0), SECOND, seen);
             assert_eq!(cache.quiet_beside(&[focus.into()].into()).len(), unasked);
         }
@@ -195,7 +195,7 @@ mod tests {
     fn raft_activity_and_planned_changes_invalidate_the_cache() {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            cache = cache.next(&info(7, 0), SECOND, Arc::new(agreed("Active", "")));
+            cache = cache.next(&info(7, 0), SECOND, Arc::new(committed("Active", "")));
         }
         let held = cache.holds(&info(7, 0), SECOND).unwrap();
         assert!(cache.holds(&info(8, 0), SECOND).is_none());

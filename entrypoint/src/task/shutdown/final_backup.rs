@@ -198,7 +198,7 @@ impl Task {
             task: self.settings.task.clone(),
             peer,
             party,
-            board: self.board.clone(),
+            shared_status: self.shared_status.clone(),
             way,
             label: label.clone(),
             repository: self.config.uses_repository(),

@@ -76,8 +76,8 @@ impl Task {
         // Qdrant accepts no writes from this moment on, however long it takes to exit.
         let at = Instant::now();
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
-        self.board.send_modify(|board| {
-            let status = &mut board.status;
+        self.shared_status.send_modify(|shared_status| {
+            let status = &mut shared_status.status;
             status.shut = Some(at);
             // These describe the process that has just exited.
             (status.is_voter, status.role) = (None, None);
@@ -153,8 +153,8 @@ impl Task {
         let request_timeout = self.config.probe_timeout * 3;
         self.qdrant.start_closed_to_clients(request_timeout).await?;
         // Stop announcing a scheduled backup that was interrupted.
-        self.board
-            .send_modify(|board| board.status.backups.running = None);
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.backups.running = None);
         // Use a long timeout, because one timed-out request fails the backup.
         let client = self.qdrant.client().with_timeout(request_timeout * 3);
         let (calls, called) = CurrentWork::new();
@@ -251,7 +251,7 @@ impl Task {
     }
 
     fn ourselves(&self) -> ClosedNode {
-        let shut = self.board.borrow().status.shut;
+        let shut = self.shared_status.borrow().status.shut;
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),

@@ -45,13 +45,13 @@ impl Task {
         // An open snapshot stream would delay Qdrant's exit.
         self.calls.end();
         self.orders.end();
-        self.board.send_modify(|board| {
-            board.status.phase = "stopping".to_owned();
-            board.status.reason = why.to_owned();
-            board.status.since = Timestamp::now();
-            board.status.ready = false;
-            board.status.ready_reason = "stopping".to_owned();
-            board.status.details.ending = true;
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.phase = "stopping".to_owned();
+            shared_status.status.reason = why.to_owned();
+            shared_status.status.since = Timestamp::now();
+            shared_status.status.ready = false;
+            shared_status.status.ready_reason = "stopping".to_owned();
+            shared_status.status.details.ending = true;
         });
         let budget = self.stop_budget;
         self.linger(began);
@@ -62,8 +62,8 @@ impl Task {
             ..
         } = ended;
         // The controller no longer has to keep this peer in Raft for its clients.
-        self.board
-            .send_modify(|board| board.status.details.lingers = Some(false));
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.details.lingers = Some(false));
         self.leadership.send_replace(None);
         // Stop a running restore, or its partial changes would end up in the final backup.
         self.restorer.abort();
@@ -118,8 +118,8 @@ impl Task {
     /// Reports whether this peer should stay in Raft for clients that still have its address.
     fn linger(&self, began: Instant) {
         let lingers = !self.stop_budget.in_raft_left(began.elapsed()).is_zero();
-        self.board.send_if_modified(|board| {
-            let recorded = &mut board.status.details.lingers;
+        self.shared_status.send_if_modified(|shared_status| {
+            let recorded = &mut shared_status.status.details.lingers;
             recorded.replace(lingers) != Some(lingers)
         });
     }

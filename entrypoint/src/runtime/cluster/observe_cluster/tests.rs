@@ -26,8 +26,8 @@ fn surveyed_beside(cluster: &str, losses: &[ShardRef]) -> Collection {
         replication_factor: 3,
         write_consistency_factor: 1,
     };
-    let clocks = Timers::default();
-    let mut running = clocks.run(Duration::ZERO);
+    let timers = Timers::default();
+    let mut running = timers.run(Duration::ZERO);
     let losses = losses.iter().cloned().collect();
     let name = CollectionName::from("c");
     collection(&name, &cluster, &params, &losses, &mut running)
