@@ -119,7 +119,7 @@ events! {
     VERIFICATION_BEGUN = "proof.begun": "A backup verification has started. Includes the files and the task that verifies them.";
     VERIFICATION_DONE = "proof.done": "A backup verification has finished. Includes the level and the number of files that passed.";
     VERIFICATION_FAILED = "proof.failed": "A backup file failed verification, so the backup no longer counts as good.";
-    VERIFICATION_WAITS = "proof.waits": "Backup verification is waiting, for the given reason.";
+    VERIFICATION_WAITS = "proof.waits": "Backup verification is waiting. The message gives the reason.";
     VERIFICATION_SCRATCH = "proof.scratch": "The result of cleaning up the directory of a temporary Qdrant used for test restores.";
     BACKUP_DELETED = "set.deleted": "A backup that is no longer needed was deleted.";
     BACKUP_KEPT = "set.kept": "A backup that was due for deletion was not deleted.";

@@ -274,7 +274,7 @@ pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Res
     }
     let label = label_of(disk)?;
     let Some(mark) = &label.recovery_claim else {
-        return refuse("the data label records no quorum recovery claim");
+        return refuse("this disk's label has no claim to recover the quorum");
     };
     if label.stage != Stage::Member || !disk.collections {
         return refuse("this disk does not hold a member's collections");
@@ -303,7 +303,7 @@ pub fn may_rejoin(
     }
     let label = label_of(disk)?;
     if label.store_id != formed.store_id {
-        return refuse("the generation belongs to another store");
+        return refuse("the generation and this disk's data belong to different stores");
     }
     let mark = label
         .rejoin
@@ -345,7 +345,7 @@ pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -
 /// generation again.
 pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
-        return refuse("the data label records no quorum recovery claim");
+        return refuse("this disk's label has no claim to recover the quorum");
     };
     if mark.begun {
         return refuse("the Raft state may already have been reset");

@@ -61,7 +61,7 @@ pub struct RemoteShard {
     pub state: ReplicaState,
 }
 
-/// A local or remote replica.
+/// A replica on any peer, including this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replica<'a> {
     /// The shard that this is a replica of.

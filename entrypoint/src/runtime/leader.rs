@@ -131,7 +131,7 @@ mod tests {
 
     type Log = Arc<Mutex<Vec<String>>>;
 
-    /// Each step takes ten seconds, and is followed by the next update.
+    /// A test job. Each step takes ten seconds, then waits for the next reconcile iteration.
     struct Job<const GRACE: u64, const CANCELS: bool> {
         log: Log,
         steps: u32,

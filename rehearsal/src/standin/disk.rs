@@ -170,7 +170,7 @@ impl Disk {
         }
     }
 
-    /// Replaces what `load_held` returns.
+    /// Saves the collections that this peer held before it was reinitialized.
     pub(crate) fn save_held(&self, held: &BTreeMap<String, Collection>) -> io::Result<()> {
         replace(&self.held_path(), &serde_json::to_vec(held)?)
     }

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// `cluster.consensus.max_message_queue_size`.
 const QUEUE: usize = 100;
 
-/// Failed deliveries to one address since the last success.
+/// Failed Raft messages to one address since the last success.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Failure {
     count: u64,

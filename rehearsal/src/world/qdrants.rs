@@ -62,7 +62,7 @@ impl Breakable {
     pub(crate) fn set(&self, broken: bool) -> Result<()> {
         match broken {
             true => std::fs::write(&self.flag, "").context("break Qdrant"),
-            false => std::fs::remove_file(&self.flag).context("mend Qdrant"),
+            false => std::fs::remove_file(&self.flag).context("let Qdrant start again"),
         }
     }
 }

@@ -104,7 +104,7 @@ pub enum CollectionFault {
     #[display("shard {_0} has two files")]
     SecondFile(ShardId),
     /// The record lists a shard that the collection does not have.
-    #[display("shard {_0} does not exist in the collection")]
+    #[display("it lists shard {_0}, which the collection does not have")]
     UnknownShard(ShardId),
     /// The collection is marked complete, but this shard has no file.
     #[display("it is marked complete but lacks shard {_0}")]
