@@ -30,6 +30,9 @@ FULL_ONLY = {
     "PreviousBackupPasswordSecretArn",
     "ReadOnlyKeySecretArn",
     "ReplicaBucket",
+    "RestoreBucket",
+    "RestoreFileSystemId",
+    "RestorePasswordSecretArn",
     "VolumeSize",
     "WebAclArn",
 }

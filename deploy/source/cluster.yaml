@@ -16,6 +16,8 @@ Metadata:
         Parameters: [Store, BackupInterval, FileSystemId, BucketName, ReplicaRegion, ReplicaBucket]
       - Label: {default: Operations}
         Parameters: [GracePeriod, Shell, LogDays, AlarmEmail, AlarmTopicArn]
+      - Label: {default: Restore from another stack}
+        Parameters: [RestoreBucket, RestoreFileSystemId, RestorePasswordSecretArn]
       - Label: {default: Secrets and keys}
         Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, PreviousBackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
 
@@ -274,6 +276,15 @@ Resources:
               TransitEncryption: ENABLED
               AuthorizationConfig: {AccessPointId: !Ref AccessPoint, IAM: ENABLED}
           - Name: snapshots
+        # Mounts the root, because EFS squashes the mounting user, who then cannot enter /qdrant.
+        - !If
+          - HasRestoreFileSystem
+          - Name: restore
+            EFSVolumeConfiguration:
+              FilesystemId: !Ref RestoreFileSystemId
+              TransitEncryption: ENABLED
+              AuthorizationConfig: {IAM: ENABLED}
+          - !Ref AWS::NoValue
       ContainerDefinitions:
         - Name: qdrant
           Image: !Ref Image
@@ -313,6 +324,7 @@ Resources:
             - !If [HasReadOnlyKey, {Name: QDRANT__SERVICE__READ_ONLY_API_KEY, ValueFrom: !Ref ReadOnlyKeySecretArn}, !Ref AWS::NoValue]
             - !If [HasPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD, ValueFrom: !Ref BackupPasswordSecretArn}, !Ref AWS::NoValue]
             - !If [HasPreviousPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS, ValueFrom: !Ref ActivePreviousPassword}, !Ref AWS::NoValue]
+            - !If [HasRestorePassword, {Name: ENTRYPOINT_RESTORE_PASSWORD, ValueFrom: !Ref ActiveRestorePassword}, !Ref AWS::NoValue]
           # Checks only that the entrypoint is alive, not quorum or load.
           HealthCheck:
             Command: [CMD, /qdrant/entrypoint, health]
@@ -329,6 +341,7 @@ Resources:
             - {SourceVolume: storage-proof, ContainerPath: /qdrant/storage.proof}
             - {SourceVolume: snapshots, ContainerPath: /qdrant/snapshots}
             - {SourceVolume: tmp, ContainerPath: /tmp}
+            - !If [HasRestoreFileSystem, {SourceVolume: restore, ContainerPath: /mnt/restore, ReadOnly: true}, !Ref AWS::NoValue]
           LogConfiguration:
             LogDriver: awslogs
             Options:

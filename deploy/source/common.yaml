@@ -64,6 +64,21 @@ Parameters:
     Description: Secret with the previous backup password. Set it only during a password change (docs/security.md).
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
+  RestoreBucket:
+    Type: String
+    Description: Another stack's bucket to restore from (docs/backups.md). The tasks can read only its backups.
+    Default: ''
+    AllowedPattern: '|[a-z0-9.-]+'
+  RestoreFileSystemId:
+    Type: String
+    Description: Another stack's file system to restore from, in this VPC. Allow NFS from the tasks first (docs/backups.md).
+    Default: ''
+    AllowedPattern: '|fs-[0-9a-f]{8,40}'
+  RestorePasswordSecretArn:
+    Type: String
+    Description: Secret with the backup password of the stack to restore from.
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
   KmsKeyArn:
     Type: String
     Description: KMS key for disks, store, secrets, logs and topic (immutable).
@@ -121,6 +136,9 @@ Conditions:
   HasReadOnlyKey: !Not [!Equals [!Ref ReadOnlyKeySecretArn, '']]
   HasPassword: !Not [!Equals [!Ref BackupPasswordSecretArn, '']]
   HasPreviousPassword: !Not [!Equals [!Ref PreviousBackupPasswordSecretArn, '']]
+  HasRestoreBucket: !Not [!Equals [!Ref RestoreBucket, '']]
+  HasRestoreFileSystem: !Not [!Equals [!Ref RestoreFileSystemId, '']]
+  HasRestorePassword: !Not [!Equals [!Ref RestorePasswordSecretArn, '']]
   HasKms: !Not [!Equals [!Ref KmsKeyArn, '']]
   HasBoundary: !Not [!Equals [!Ref PermissionsBoundary, '']]
   HasTopic: !Not [!Equals [!Ref AlarmTopicArn, '']]
@@ -200,6 +218,66 @@ Resources:
       Name: !Sub ['${AWS::StackName}/${Source}.previous', {Source: !Select [6, !Split [':', !Ref PreviousBackupPasswordSecretArn]]}]
       SecretString: !Sub '{{resolve:secretsmanager:${PreviousBackupPasswordSecretArn}}}'
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  # Also a copy, for the same reason, and because the original may use the other stack's KMS key.
+  ActiveRestorePassword:
+    Type: AWS::SecretsManager::Secret
+    Condition: HasRestorePassword
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: Set KmsKeyArn to use a customer managed key.}]}}
+    Properties:
+      Name: !Sub ['${AWS::StackName}/${Source}.restore', {Source: !Select [6, !Split [':', !Ref RestorePasswordSecretArn]]}]
+      SecretString: !Sub '{{resolve:secretsmanager:${RestorePasswordSecretArn}}}'
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  RestoreBucketRights:
+    Type: AWS::IAM::Policy
+    Condition: HasRestoreBucket
+    Properties:
+      PolicyName: restore-bucket
+      Roles: [!Ref TaskRole]
+      PolicyDocument:
+        Version: '2012-10-17'
+        Statement:
+          - Effect: Allow
+            Action: s3:ListBucket
+            Resource: !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}'
+          # Not cluster/*, which includes authority.secret.
+          - Effect: Allow
+            Action: s3:GetObject
+            Resource:
+              - !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}/cluster/identity.json'
+              - !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}/cluster/sets/*'
+              - !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}/cluster/restic/*'
+          # Any key, but only through S3 and for this bucket. With a bucket key, the context is the bucket's ARN.
+          - Effect: Allow
+            Action: kms:Decrypt
+            Resource: !Sub 'arn:${AWS::Partition}:kms:${AWS::Region}:*:key/*'
+            Condition:
+              StringEquals: {'kms:ViaService': !Sub 's3.${AWS::Region}.amazonaws.com'}
+              StringLike:
+                kms:EncryptionContext:aws:s3:arn:
+                  - !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}'
+                  - !Sub 'arn:${AWS::Partition}:s3:::${RestoreBucket}/cluster/*'
+
+  # Separate from the role, so that clearing the parameter revokes it only after the tasks that mount it are gone.
+  # The mount has no access point: stack-policy.json would forbid deleting one, and the tasks' user owns the store.
+  RestoreFileSystemRights:
+    Type: AWS::IAM::Policy
+    Condition: HasRestoreFileSystem
+    Properties:
+      PolicyName: restore-file-system
+      Roles: [!Ref TaskRole]
+      PolicyDocument:
+        Version: '2012-10-17'
+        Statement:
+          - Effect: Allow
+            Action: elasticfilesystem:ClientMount
+            Resource: !Sub 'arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:file-system/${RestoreFileSystemId}'
+
+  Service:
+    Metadata:
+      # Acts as DependsOn for a conditional resource.
+      AfterRights: !If [HasRestoreFileSystem, !Ref RestoreFileSystemRights, !Ref AWS::NoValue]
 
   # CloudFormation considers a service deleted while its tasks are still stopping. This empty group cannot be deleted
   # until the last task is gone, so everything that it depends on outlives the final backup.

@@ -14,6 +14,8 @@ Metadata:
         Parameters: [Vpc, SubnetA, SubnetB, PublicAddresses, ClientCidr, NamespaceId, NamespaceName]
       - Label: {default: Backups and operations}
         Parameters: [BackupInterval, FileSystemId, LogDays, AlarmEmail, AlarmTopicArn]
+      - Label: {default: Restore from another stack}
+        Parameters: [RestoreBucket, RestoreFileSystemId, RestorePasswordSecretArn]
       - Label: {default: Secrets and keys}
         Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, PreviousBackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
 
@@ -95,6 +97,15 @@ Resources:
             FilesystemId: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
             TransitEncryption: ENABLED
             AuthorizationConfig: {AccessPointId: !Ref AccessPoint, IAM: ENABLED}
+        # Mounts the root, because EFS squashes the mounting user, who then cannot enter /qdrant.
+        - !If
+          - HasRestoreFileSystem
+          - Name: restore
+            EFSVolumeConfiguration:
+              FilesystemId: !Ref RestoreFileSystemId
+              TransitEncryption: ENABLED
+              AuthorizationConfig: {IAM: ENABLED}
+          - !Ref AWS::NoValue
       ContainerDefinitions:
         - Name: qdrant
           Image: !Ref Image
@@ -128,6 +139,7 @@ Resources:
             - !If [HasReadOnlyKey, {Name: QDRANT__SERVICE__READ_ONLY_API_KEY, ValueFrom: !Ref ReadOnlyKeySecretArn}, !Ref AWS::NoValue]
             - !If [HasPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD, ValueFrom: !Ref BackupPasswordSecretArn}, !Ref AWS::NoValue]
             - !If [HasPreviousPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS, ValueFrom: !Ref ActivePreviousPassword}, !Ref AWS::NoValue]
+            - !If [HasRestorePassword, {Name: ENTRYPOINT_RESTORE_PASSWORD, ValueFrom: !Ref ActiveRestorePassword}, !Ref AWS::NoValue]
           # Checks only that the entrypoint is alive, not restores or load, because ECS replaces a task that fails it.
           HealthCheck:
             Command: [CMD, /qdrant/entrypoint, health]
@@ -144,6 +156,7 @@ Resources:
             - {SourceVolume: storage-proof, ContainerPath: /qdrant/storage.proof}
             - {SourceVolume: snapshots, ContainerPath: /qdrant/snapshots}
             - {SourceVolume: tmp, ContainerPath: /tmp}
+            - !If [HasRestoreFileSystem, {SourceVolume: restore, ContainerPath: /mnt/restore, ReadOnly: true}, !Ref AWS::NoValue]
           LogConfiguration:
             LogDriver: awslogs
             Options:

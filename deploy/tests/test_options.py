@@ -13,6 +13,7 @@ SECRETS = {
     "ReadOnlyKeySecretArn": "QDRANT__SERVICE__READ_ONLY_API_KEY",
     "BackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD",
     "PreviousBackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
+    "RestorePasswordSecretArn": "ENTRYPOINT_RESTORE_PASSWORD",
 }
 
 
