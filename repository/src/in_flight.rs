@@ -5,7 +5,7 @@ use std::thread::{Builder, JoinHandle};
 
 use super::Error;
 
-/// Calls that each run on their own thread. Results are returned in the order in which the calls started.
+/// A queue of store calls, each running on its own thread. Results are returned in the order the calls started.
 ///
 /// Dropping it joins all threads. A hung store therefore blocks the owner's thread, which has a timeout, and threads
 /// cannot accumulate unnoticed.

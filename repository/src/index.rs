@@ -10,7 +10,7 @@ use super::key::hash;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
-/// The maximum number of passes in one refresh. One concurrent prune causes two.
+/// The maximum number of passes over the index files in one refresh. A concurrent prune makes a second pass necessary.
 const PASSES: u32 = 10;
 /// The first byte of a compressed index or snapshot file. Uncompressed ones start like JSON.
 const COMPRESSED: u8 = 2;
@@ -105,7 +105,7 @@ impl Known {
         reliable.map(|pack| (pack.id, pack.end)).collect()
     }
 
-    /// Adds packs, without duplicating known ones. A pack counts as marked only if every index entry for it is marked.
+    /// Adds packs to the index, skipping known ones. A pack counts as marked for deletion only if all its entries are.
     pub(crate) fn add(&mut self, packs: Vec<Packed>, marked: bool) {
         for pack in packs.into_iter().filter(|pack| !pack.blobs.is_empty()) {
             let number = self.numbers.get(&pack.id);
@@ -158,7 +158,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Loads the `listed` files one at a time. `before` holds the files that were loaded when the listing started.
+    /// Loads the `listed` index files one at a time. `before` holds those that were loaded when the listing started.
     fn load_index(&self, before: &BTreeSet<Id>, mut listed: BTreeSet<Id>) -> Result<(), Error> {
         let refreshing = self.refreshing.lock();
         let _refreshing = refreshing.unwrap_or_else(PoisonError::into_inner);
@@ -209,7 +209,7 @@ impl Repository {
         Ok(listed.into_iter().map(|(id, _)| id).collect())
     }
 
-    /// Writes index entries for new packs. Their chunks are not used for deduplication until then.
+    /// Writes index entries for new packs. A pack's chunks are not used for deduplication until the pack is indexed.
     pub(crate) fn record(&self, packs: Vec<Packed>) -> Result<(), Error> {
         let index = Index {
             packs,

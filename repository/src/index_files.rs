@@ -9,7 +9,7 @@ use super::index::Index;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
-/// The limit per index file, unless a single pack has more. It amounts to about 6 MB of JSON, as in restic.
+/// The maximum number of chunks per index file, unless a single pack has more. About 6 MB of JSON, as in restic.
 const MAX_CHUNKS: usize = 50_000;
 
 /// A pack's entry in an index file: its ID, whether it is marked for deletion, its timestamp and its chunk count.
@@ -25,7 +25,8 @@ fn listing(pack: &Packed, marked: bool) -> Listing {
     (pack.id, marked, pack.time, pack.blobs.len())
 }
 
-/// A pack with a corrupt header has no known chunks, but its index entry still takes space.
+/// How much a pack counts toward [`MAX_CHUNKS`]. A pack with a corrupt header has no known chunks but still takes
+/// space.
 fn weight(chunks: usize) -> usize {
     chunks.max(1)
 }
@@ -128,7 +129,7 @@ impl Repository {
     /// are kept. Some packs are listed twice until the last outdated file has been removed.
     pub(crate) fn replace_index(&self, read: &[IndexFile], mut wanted: Index) -> Result<(), Error> {
         let mut unwritten: HashSet<Listing> = wanted.listings().collect();
-        // A pack that is listed twice may belong to a stalled prune, which will still remove either file.
+        // A pack listed in two index files suggests a stalled prune that may still remove either file, so keep neither.
         let mut seen = HashSet::new();
         let packs = read.iter().flat_map(|file| &file.listings).map(|it| it.0);
         let twice: HashSet<Id> = packs.filter(|pack| !seen.insert(*pack)).collect();
@@ -145,7 +146,7 @@ impl Repository {
                 outdated.push(file);
             }
         }
-        // A single small file has nothing to be merged with.
+        // Leave a single small index file in place if it is correct, because there is nothing to merge it with.
         if let [file] = outdated.as_slice()
             && (1..=MAX_CHUNKS).contains(&file.weight())
             && unwritten == HashSet::from_iter(file.listings.iter().copied())
@@ -157,7 +158,7 @@ impl Repository {
             (&mut wanted.packs_to_delete, true),
         ] {
             packs.retain(|pack| unwritten.contains(&listing(pack, marked)));
-            // Packs of similar age tend to expire together, so grouping them leaves the other files unchanged.
+            // Packs of similar age tend to expire together, so grouping them lets later prunes rewrite fewer files.
             packs.sort_by_key(|pack| pack.time);
         }
         for part in wanted.split() {

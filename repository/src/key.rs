@@ -56,7 +56,7 @@ struct KeyFileJson {
     p: u64,
     salt: String,
     data: String,
-    /// The key files of earlier passwords. restic and older releases ignore it.
+    /// The IDs of the key files for earlier passwords. restic and older releases ignore this field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     replaces: BTreeSet<Id>,
 }
@@ -193,7 +193,7 @@ pub(crate) fn unlock(
     Ok(Keys { opened, refused })
 }
 
-/// Picks the newest key file. It has the longest `replaces` list, which includes its predecessor and all earlier ones.
+/// Picks the newest key file: the one with the longest `replaces` list, because that list names all earlier key files.
 pub(crate) fn newest<T>(
     candidates: impl Iterator<Item = T>,
     file: impl Fn(&T) -> &KeyFile,
@@ -225,7 +225,7 @@ pub(crate) fn find(files: &dyn Files, passwords: &[&str]) -> Result<Option<Unloc
         refused = keys.refused;
     }
     Err(match refused {
-        // Not `Damaged`: that would count against the backups, which may be intact.
+        // Not `Error::Damaged`: callers would then report the backups as corrupt, although they may be intact.
         Some(why) => Error::Files(why.into()),
         None => Error::Password {
             place: files.describe(),
@@ -289,7 +289,8 @@ fn random() -> [u8; 64] {
 }
 
 impl KeyFile {
-    /// The two copies to store, which differ by a trailing newline. Losing the only key file would lose all backups.
+    /// The two copies of this key file to store, which differ by a trailing newline. With a single copy, losing one
+    /// file would lose all backups.
     pub(crate) fn copies(&self) -> [(Id, Vec<u8>); 2] {
         let copies = [self.bytes.clone(), [self.bytes.as_slice(), b"\n"].concat()];
         copies.map(|copy| (hash(&copy), copy))

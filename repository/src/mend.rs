@@ -24,7 +24,7 @@ impl Repository {
         self.refresh()?;
         let mut repaired = Vec::new();
         if !self.is_still_there()? {
-            // Only an index that our key decrypts proves that this is our repository with a corrupt configuration.
+            // Rewrite the configuration only if our key decrypts an index, which proves that this is our repository.
             if self.known().pack_ends().is_empty() {
                 let place = self.describe();
                 return Err(Error::Password { place });

@@ -1,8 +1,8 @@
-//! Changes the password in two steps, so that old and new tasks can run side by side.
+//! Changes the repository password in two steps, so that tasks with the old and the new password can run side by side.
 //!
-//! A task that has both passwords adds a key file for the new one, which names the key files that it
-//! replaces. A task that has only the new password removes those. A key file can only name older ones,
-//! so tasks with different passwords never remove the newest.
+//! A task that has both passwords adds a key file for the new password, which lists the key files that it replaces. A
+//! task that has only the new password removes the listed files. A key file can only list older key files, so tasks
+//! with different passwords never remove the newest key file.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -10,11 +10,11 @@ use std::sync::PoisonError;
 use super::key::{Key, KeyFile, newest, unlock};
 use super::{Error, Id, Kind, Repository};
 
-/// The key file of this task's password.
+/// The key file for this task's password, and the state of a password change.
 pub(crate) struct Credentials {
-    /// While `pending` is set, this may still be the previous password's key file.
+    /// The key file for this task's password. While `pending` is set, it may still be the previous password's.
     pub(crate) file: KeyFile,
-    /// The new and the previous password, until the new one is known to have a key file.
+    /// The new and the previous password. Cleared once the new password is known to have a key file.
     pub(crate) pending: Option<(String, String)>,
     /// Whether to keep the previous password's key files, because tasks that use it may still start.
     pub(crate) keeps_previous: bool,

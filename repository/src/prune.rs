@@ -93,7 +93,7 @@ impl Repository {
         let (read, mut all) = self.every_index()?;
         self.mark_unlisted(&mut all)?;
         let needed = match self.needed() {
-            // Deletion may be blocked for months, so still compact the index: every backup adds files to list.
+            // Corruption can block deletion for months. Still compact the index, because every backup adds index files.
             Err(damage @ Error::Damaged { .. }) => {
                 self.replace_index(&read, all)?;
                 return Err(damage);
@@ -157,7 +157,7 @@ impl Repository {
         Ok(plan.pruned)
     }
 
-    /// Adds unindexed packs to the marked list. Their writer has failed or is still running, or their index was lost.
+    /// Marks unindexed packs for deletion. Their writer has failed or is still running, or their index file was lost.
     fn mark_unlisted(&self, all: &mut Index) -> Result<(), Error> {
         let listed = all.packs.iter().chain(&all.packs_to_delete);
         let listed: HashSet<Id> = listed.map(|pack| pack.id).collect();

@@ -20,13 +20,13 @@ struct Run {
     chunks: VecDeque<(Id, Option<Chunk>)>,
     /// The offset of `bytes` in the pack.
     offset: u64,
-    /// Empty if the range read failed.
+    /// The fetched bytes of the pack. Empty if the range read failed.
     bytes: Vec<u8>,
 }
 
 type Fetched = (Run, Result<Option<Vec<u8>>, Fault>);
 
-/// The chunks of a file, in order.
+/// Yields the chunks of a file in order, fetching the following chunks in the background.
 pub(crate) struct ReadAhead {
     repository: Arc<Repository>,
     unrequested: VecDeque<Id>,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// The minimum time between two log messages, so that a reason that changes constantly does not flood the log.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The latest wait reason, and when a reason was last logged.
+/// The latest reason why a job is waiting, and when a reason was last logged.
 #[derive(Debug, Default)]
 pub(super) struct AnnouncedWait(Option<(String, Instant)>);
 

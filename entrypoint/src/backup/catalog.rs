@@ -18,12 +18,12 @@ use planner::records::backup::{BackupOrigin, BackupPlan};
 use super::BackupStore;
 use super::store::UNORDERED;
 
-/// Above this many backups, read them in parallel. Retention keeps fewer, but a replicated store may still hold deleted
-/// ones.
+/// Above this many backups, their records are read in parallel. Retention keeps fewer backups than this, but a store
+/// that is replicated from another may still hold deleted backups.
 const PARALLEL_READ_THRESHOLD: usize = 512;
 
 /// A catalog with an unreadable backup becomes stale after this time. Nothing else would trigger a reload, because no
-/// backup starts while one is unreadable.
+/// new backup starts while an existing backup is unreadable.
 const RETRY_UNREADABLE: Duration = Duration::from_secs(15);
 
 /// The coarse state of a backup. The catalog tracks how long a backup has been in this state.
@@ -52,7 +52,7 @@ pub(crate) struct Reader<'a> {
 /// The backups in the store, as of the last read.
 #[derive(Debug, Default)]
 pub(crate) struct BackupCatalog {
-    /// Sorted by ID, oldest first.
+    /// The backups, sorted by ID, oldest first.
     seen: Vec<KnownBackup>,
     details: BTreeMap<BackupId, Details>,
     /// Whether to keep each backup's file list, which costs memory and is needed only for verification.
@@ -68,9 +68,9 @@ struct Details {
     kind: Kind,
     /// When this catalog first saw the backup with its current `kind`.
     since: Instant,
-    /// What triggered the backup, if it has a plan of this cluster.
+    /// What triggered the backup. `None` unless the backup has a plan that this cluster wrote.
     origin: Option<BackupOrigin>,
-    /// The token of the request that triggered the backup, in any state of the backup.
+    /// The token of the manual backup request that triggered this backup, whether or not the backup has finished.
     asked: Option<Token>,
     unfinished: Option<BackupPlan>,
     verifiable: Option<VerifiableBackup>,
@@ -129,8 +129,8 @@ impl BackupCatalog {
         self.loaded = Some(Instant::now());
     }
 
-    /// Given the complete listing `backups`, reads only those that are new or may still get a manifest. A manifest
-    /// never changes.
+    /// Given the complete listing `backups`, reads only the backups that are new or may still get a manifest. A
+    /// manifest never changes once it is written.
     pub(crate) async fn read_new(&mut self, reader: Reader<'_>, backups: BTreeSet<BackupId>) {
         self.retain(&backups);
         let is_new = |backup: &BackupId| {
@@ -227,7 +227,7 @@ impl BackupCatalog {
         self.loaded.is_some_and(fresh)
     }
 
-    /// Since when every reload has found an unreadable backup.
+    /// The time since which every reload has found an unreadable backup, or `None` if all backups are readable.
     pub(crate) fn unread_since(&self) -> Option<Instant> {
         self.unread_since
     }

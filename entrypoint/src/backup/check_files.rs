@@ -11,14 +11,14 @@ use super::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
 
-/// How long to wait for a free reader while other files are being read.
+/// How long to wait for a free reader thread while other backup files are being read.
 const WAIT: Duration = Duration::from_secs(600);
 const MISSING: &str = "the file is missing";
 
 /// The result of checking all files of a backup.
 #[derive(Debug, Default, serde::Serialize)]
 pub(crate) struct Checked {
-    /// The number of intact files.
+    /// The number of intact shard files.
     pub good: usize,
     /// The total size of the intact files.
     pub bytes: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Checked {
 /// The verification level that a file check reached, and the defect found at that level, if any.
 pub(super) type Finding = (VerificationLevel, Option<String>);
 
-/// One file that a manifest lists.
+/// One shard file that a backup's manifest lists.
 #[derive(Clone, Copy)]
 pub(super) struct ListedFile<'a> {
     pub(super) backup: BackupId,

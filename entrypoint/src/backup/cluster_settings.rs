@@ -1,5 +1,5 @@
-//! Cluster settings stored with a backup in the restic repository. They are not in the manifest, because its readers
-//! reject unknown fields.
+//! Cluster settings stored with a backup in the restic repository. They are not in the backup's manifest, because
+//! unknown fields in a manifest are rejected when it is read.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,7 +19,7 @@ pub(super) const FILE: &str = "cluster.json";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ClusterSettings {
-    /// The body of `PUT /quotas`.
+    /// The cluster's quotas, as the request body for Qdrant's `PUT /quotas`.
     pub(super) quotas: Option<Value>,
     /// The replica counts of shards that exceed their collection's replication factor. Qdrant does not store the
     /// replication factor of a shard key.

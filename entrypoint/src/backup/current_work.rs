@@ -10,7 +10,7 @@ use super::worker::BackupCall;
 /// How long an assignment stays valid without being confirmed by the leader.
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
-/// The current assignment, updated by the reconcile loop and watched by a worker.
+/// The backup or verification assigned to this task. The reconcile loop updates it, and a worker watches it.
 #[derive(Debug)]
 pub(crate) struct CurrentWork<T = BackupCall> {
     call: channel::Sender<Option<T>>,

@@ -23,7 +23,7 @@ pub enum BackupStoreError {
         /// The serialiser's error.
         source: serde_json::Error,
     },
-    /// A record would be rejected by readers, which is a bug. Nothing was written.
+    /// A record would fail validation when read back, which is a bug. Nothing was written.
     #[error("refusing to write an invalid backup record; please report this bug")]
     Unbelievable(#[source] refusal::RecordRefusal),
     /// A backup folder has too many files to list.
@@ -102,11 +102,11 @@ pub enum FileError {
         "cannot start I/O on backup file {path}: {hung} of {by} has hung for {since:?}; check that the store is reachable"
     )]
     Stuck {
-        /// The file that was not started.
+        /// The backup file whose I/O was not started.
         path: String,
         /// The operation that hangs.
         hung: Op,
-        /// The file whose thread hangs.
+        /// The earlier backup file whose I/O thread hangs.
         by: String,
         /// How long the operation has hung.
         since: Duration,
@@ -116,12 +116,12 @@ pub enum FileError {
         "cannot start I/O on backup file {path}: concurrency limit reached, {by} is still in progress"
     )]
     Occupied {
-        /// The file that was not started.
+        /// The backup file whose I/O was not started.
         path: String,
-        /// One of the files in progress.
+        /// One of the other backup files that are being read or written.
         by: String,
     },
-    /// The file was aborted by an earlier error, or by a write that was cancelled before it completed.
+    /// I/O on the file was already aborted, by an earlier error or by a write that was cancelled before it completed.
     #[error("I/O on backup file {path} was already aborted")]
     Over {
         /// The file's path in the store.

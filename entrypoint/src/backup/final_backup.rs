@@ -54,7 +54,8 @@ pub(crate) struct FinalBackup {
     pub party: Party,
     /// The published status, from which the other tasks learn the ID of the running backup.
     pub shared_status: channel::Sender<SharedStatus>,
-    /// Unless it is `Together`, other nodes cannot reach the local Qdrant, and this task uploads its replicas inline.
+    /// How the backup is made. Except for `Together`, other nodes cannot reach the local Qdrant, and this task uploads
+    /// its replicas inline.
     pub way: FinalBackupWay,
     /// The data label on this task's disk, which names the store and generation.
     pub label: DataLabel,
@@ -79,7 +80,8 @@ impl FinalBackup {
             source: run::source(&label.store_id, &label.generation, &version, &self.task),
             storage: &self.storage,
             repository: self.repository,
-            // With several tasks a retry can use other replicas, and older complete backups exist as a fallback.
+            // Reject an incomplete backup only if several tasks take part: a retry can then use other replicas, and
+            // older complete backups exist as a fallback.
             must_be_complete: self.way == FinalBackupWay::Together,
         };
         let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
@@ -204,8 +206,8 @@ impl FinalBackup {
         })
     }
 
-    /// Describes the collections, and retries until all needed ones succeed: any other would be missing from the
-    /// backup.
+    /// Reads the configuration of each collection, and retries until every needed one has been read. A collection
+    /// without its configuration would be missing from the backup.
     async fn described(&self, view: &ClusterView) -> CollectionDescriptions {
         loop {
             let described = describe(&self.client, view).await;

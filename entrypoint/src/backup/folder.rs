@@ -14,7 +14,7 @@ use planner::records::backup::{
 use super::BackupStore;
 use crate::log::chain;
 
-/// For callers that treat an invalid record like an unreadable one.
+/// Converts a record read into a `Result`, in which both an invalid and an unreadable record are errors.
 pub(crate) fn required<R>(read: RecordRead<R>) -> anyhow::Result<Option<R>> {
     match read {
         RecordRead::Good(record) => Ok(Some(record)),
@@ -41,8 +41,8 @@ impl BackupStore {
         self.read(backup, BackupEntry::Pin).await
     }
 
-    /// Reads the manifest of a backup that is known to have had one. A missing manifest is only an error, not evidence
-    /// of deletion, because a store that is being mounted appears empty.
+    /// Reads the manifest of a backup that is known to have finished. A missing manifest is reported as an error, not
+    /// as a deletion, because a store that is being mounted appears empty.
     pub(crate) async fn expected_manifest(
         &self,
         backup: BackupId,

@@ -1,5 +1,5 @@
-//! Avoids polling Qdrant for new requests while the Raft commit index is unchanged. Requests are written through Raft,
-//! so none can have arrived.
+//! Avoids polling Qdrant's cluster metadata for operator requests while the Raft commit index is unchanged. Requests
+//! are written through Raft, so no new request can have arrived.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::sync::watch as channel;
 
 use crate::runtime::status::SharedStatus;
 
-/// How long to allow for a committed entry to be applied. Qdrant reports the commit index slightly earlier.
+/// How long to allow for a committed Raft entry to be applied. Qdrant reports an entry as committed before applying it.
 const APPLIED: Duration = Duration::from_secs(3);
 
-/// Remembers the commit index at which no request was pending.
+/// Remembers the Raft commit index at which the cluster metadata held no pending operator request.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
     asking_at: Option<u64>,
@@ -27,7 +27,7 @@ impl Idle {
         self.nothing_at.is_some()
     }
 
-    /// Records that the poll that followed [`Idle::lasts`] found no request.
+    /// Records that the cluster metadata, read after the last call to [`Idle::lasts`], held no operator request.
     pub(super) fn found_nothing(&mut self) {
         self.nothing_at = self.asking_at;
     }

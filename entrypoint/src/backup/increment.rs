@@ -19,7 +19,7 @@ use qdrant_api::{KnownFiles, SegmentManifest};
 use super::archive::{Piece, Splitter};
 use crate::store::Sum;
 
-/// Files below this size are read every time, and are packed into shared chunks.
+/// Segment files below this size are fetched from Qdrant for every backup, and share chunks with other small files.
 const LARGE: u64 = 64 * 1024;
 /// After this time a shard is read in full again, so that a wrongly reused file does not persist.
 const TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -34,7 +34,7 @@ const SHARD: &str = "shard.snapshot";
 pub(super) struct Remembered {
     read_whole: Instant,
     contents: Contents,
-    /// The hash of everything that is not in `contents`, except the empty WAL, which differs in every snapshot.
+    /// The hash of all snapshot data outside `contents`, except the empty WAL, which differs in every snapshot.
     rest: Sha256,
     pub(super) written: Written,
 }
@@ -45,7 +45,7 @@ impl Remembered {
     }
 }
 
-/// The large files, keyed by segment id and path within the segment.
+/// A shard's large segment files, keyed by segment id and path within the segment.
 type Contents = BTreeMap<(String, String), LargeFile>;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ struct LargeFile {
 /// Inode, size and ctime (seconds, nanoseconds).
 type OnDisk = (u64, u64, i64, i64);
 
-/// Returns `None` if the file's metadata is unreadable; the file is then fetched from Qdrant again.
+/// Stats a segment file. Returns `None` if that fails; the file is then fetched from Qdrant again.
 fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
     let it = shard
         .join("segments")
@@ -80,18 +80,18 @@ pub(super) struct Increment {
 struct Composer {
     folder: PathBuf,
     writer: Writer,
-    /// The files that Qdrant may omit and has not sent so far.
+    /// The segment files that Qdrant may omit as unchanged and has not sent so far.
     offered: Contents,
     /// The manifest of the segment that is being read.
     manifest: SegmentManifest,
-    /// The files of that segment that were sent or reused.
+    /// The files of the current segment that Qdrant has sent or whose chunks were reused.
     present: BTreeSet<PathBuf>,
     entry: Entry,
     contents: Contents,
     rest: Sum,
 }
 
-/// The entry that is being read.
+/// The kind of tar entry that is being read.
 enum Entry {
     Manifest(Vec<u8>),
     Large((String, String), u64, Option<OnDisk>),
@@ -256,11 +256,11 @@ impl Composer {
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
                 let now = on_disk(&self.folder, &name);
-                // Once Qdrant has sent a segment it may write to its files or delete them, so only the inode counts.
+                // Once Qdrant has sent a segment it may modify or delete its files, so compare only the inode.
                 let is_other_file = now
                     .zip(file.on_disk)
                     .is_some_and(|(now, old)| now.0 != old.0);
-                // A lower version alone proves nothing: Qdrant forgets some versions when it restarts.
+                // A lower file version alone does not prove a replacement: Qdrant loses some versions when it restarts.
                 if is_other_file || (version < file.version && now != file.on_disk) {
                     let line = format!(
                         "{} of segment {segment} was replaced during the backup; the next backup reads the whole shard",

@@ -10,7 +10,8 @@ use super::BackupStore;
 /// The owner of the pins that disaster recovery sets on backups with unrestored collections.
 pub(super) const PINNED_BY: &str = "the restore";
 
-/// The alarm text for the newest such pin. While a pin is unreadable, the previous text `before` is kept.
+/// The alarm text for the newest backup that disaster recovery pinned. If a pin is unreadable, returns the previous
+/// alarm text, `before`.
 pub(super) async fn alarm(
     backup_store: &BackupStore,
     backups: &[KnownBackup],

@@ -1,6 +1,7 @@
 //! Opens another cluster's store for a restore, read-only.
 //!
-//! Only its identity and its backups are read: never its members or generations, so no address in it is contacted.
+//! Only the store's identity and backups are read. Its member and generation records are never read, so no address of
+//! the other cluster is contacted.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::log::chain;
 use crate::store::records::{StoreRecordError, StoreRecords};
 use crate::store::{self, Op, StoreError, StoreHandle};
 
-/// An unused store is closed after this long, because the index of its repository can be large.
+/// Another cluster's store is closed after being unused for this long, because its repository index can be large.
 const IDLE: Duration = Duration::from_secs(300);
 
 type Cache = Mutex<Option<(OtherStore, Instant)>>;
@@ -30,7 +31,7 @@ pub struct RestoreSources {
     aws: Arc<Aws>,
     timeout: Duration,
     passwords: Arc<[Secret]>,
-    /// The other store, and when it was last used.
+    /// The currently open store of another cluster, and when it was last used.
     cache: Arc<Cache>,
 }
 
@@ -38,14 +39,14 @@ pub struct RestoreSources {
 #[derive(Clone)]
 pub(super) struct OtherStore {
     url: StoreUrl,
-    /// This cluster's store.
+    /// The URL of this cluster's own store.
     own_url: String,
     records: StoreHandle,
     pub(super) backups: BackupStore,
 }
 
 impl RestoreSources {
-    /// `own` is this cluster's store. No other is opened yet.
+    /// `own` is this cluster's store. Another cluster's store is opened only when a restore needs it.
     pub fn new(config: &Config, own: BackupStore) -> Self {
         let passwords = [&config.restore_password, &config.backup_password];
         Self {
@@ -61,7 +62,8 @@ impl RestoreSources {
         &self.own
     }
 
-    /// Does no I/O. An invalid `url` is not repeated in the error, because it may hold credentials.
+    /// Opens another cluster's store without any I/O. An invalid `url` is left out of the error, because it may hold
+    /// credentials.
     pub(super) fn open(&self, url: &str) -> Result<OtherStore, Refusal> {
         let url: StoreUrl = url.parse().map_err(|why| {
             Refusal::Invalid(format!(
@@ -101,7 +103,7 @@ async fn close_when_idle(cache: Weak<Cache>) {
 }
 
 impl OtherStore {
-    /// Reads whose store this is.
+    /// Reads the store's ID, which identifies the cluster that it belongs to.
     pub(super) async fn identify(&self) -> Result<SourceStore, Refusal> {
         let mut records = StoreRecords::new(self.records.clone(), "restore".into());
         let cluster = match records.store_id().await {
@@ -120,7 +122,7 @@ impl OtherStore {
         source: &SourceStore,
         backup: BackupId,
     ) -> Result<BackupManifest, Refusal> {
-        // Without this, a missing mount would be reported as a deleted backup.
+        // Check the store's identity first, or a missing mount would be reported as a deleted backup.
         self.identify().await?;
         let manifest = self.backups.manifest(backup).await;
         let tombstone = self.backups.tombstone(backup).await;

@@ -37,9 +37,9 @@ pub(crate) struct Pruner {
     backup_store: BackupStore,
     task: TaskId,
     settings: RetentionSettings,
-    /// Backups known to have no leftovers.
+    /// Backups known to have no temporary files left over from interrupted writes.
     swept: BTreeSet<BackupId>,
-    /// Whether the last pass ran out of time.
+    /// Whether the last pass of deleting expired backups ran out of time.
     behind: bool,
 }
 
@@ -173,7 +173,7 @@ impl Pruner {
                 Ok(true) => {
                     self.swept.insert(backup.id);
                 }
-                // The remaining files are recent, and may belong to a slow writer.
+                // The remaining temporary files are recent, and may belong to a slow writer.
                 Ok(false) => {}
                 Err(error) => {
                     let why = chain(&error);
@@ -215,7 +215,7 @@ impl Pruner {
         let backup = decided.id;
         if !decided.tombstoned {
             let tombstone = tombstone(backup, ours, &self.task, now, why);
-            // An existing tombstone has the same effect.
+            // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
             let _ = self.backup_store.create(&tombstone).await?;
         }
         if self.backup_store.is_pinned(backup).await {
@@ -280,7 +280,7 @@ impl Pruner {
     }
 }
 
-/// Files with this deletion rank or higher identify the backup that the other files belong to.
+/// The lowest deletion rank of the records that identify a backup, such as its plan and manifest.
 const IDENTIFYING_RANK: u8 = 2;
 
 /// The order in which files are deleted. The records that identify the backup are deleted last.

@@ -30,7 +30,7 @@ pub(super) struct RepositoryPruning {
     under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
     /// Why the last prune failed, if the cause needs an operator.
     stuck: Option<String>,
-    /// Since when each backup that has a restic snapshot has been seen without its folder.
+    /// For each backup that has a restic snapshot but no folder in the store, when the folder was first found missing.
     missing_since: BTreeMap<BackupId, Instant>,
 }
 

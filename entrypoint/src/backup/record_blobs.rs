@@ -22,8 +22,8 @@ pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, Stor
     Ok(Some(bytes))
 }
 
-/// Creates a record unless it exists. After a conflict or an ambiguous error, the stored contents decide who won.
-/// [`Created::Ours`] is returned only once the record is durable, even if an earlier attempt wrote it.
+/// Creates a record unless it exists. After a conflict or an ambiguous error, the record is read back to see whose
+/// write succeeded. [`Created::Ours`] is returned only once the record is durable, even if an earlier attempt wrote it.
 pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Created, StoreError> {
     fits(key.as_str(), bytes.len() as u64, MAX_RECORD)?;
     let Err(failed) = write(store, key, bytes) else {
@@ -40,7 +40,7 @@ pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Creat
             Ok(Created::Ours)
         }
         Ok(Some(seen)) => Ok(Created::Exists(seen)),
-        // The record existed a moment ago.
+        // The write failed because the record existed, but the record has disappeared since.
         Ok(None) if taken => Err(StoreError::Vanished {
             path: key.to_string(),
         }),

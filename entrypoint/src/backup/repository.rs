@@ -1,6 +1,6 @@
 //! The backup repository: a restic repository in the store's `restic/` folder.
 //!
-//! Backups and their layout are the concern of [`super::store`], not of this module.
+//! This module knows nothing about individual backups and their layout; see [`super::store`] for those.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -28,9 +28,9 @@ pub struct BackupRepository {
     store: Arc<dyn Store>,
     password: String,
     previous_password: Option<String>,
-    /// Tried in order when the other passwords are wrong. They never get a key file.
+    /// Passwords that are tried in order if the other passwords are wrong. No key file is ever written for them.
     fallback_passwords: Vec<String>,
-    /// The key file of `password` is known to exist.
+    /// Whether the repository is known to have a key file for `password`.
     password_added: AtomicBool,
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
@@ -53,7 +53,7 @@ impl BackupRepository {
         }
     }
 
-    /// During a password change, `previous` opens the repository too.
+    /// Also accepts the `previous` password for opening the repository, during a password change.
     pub(super) fn with_previous_password(self, previous: Option<&str>) -> Self {
         Self {
             previous_password: previous.map(str::to_owned),
@@ -116,7 +116,8 @@ impl BackupRepository {
         self.previous_password.is_some() && !self.password_added.load(Ordering::Relaxed)
     }
 
-    /// Writes the key file of the new password. Without a repository it stays pending: an old task may create one.
+    /// Writes the key file for the new password. If no repository exists, the change stays pending, because a task with
+    /// the old password may still create the repository.
     pub(super) fn add_password(&self) -> Result<(), StoreError> {
         let Some(repository) = self.existing()? else {
             return Ok(());
@@ -154,7 +155,8 @@ impl BackupRepository {
         }
     }
 
-    /// Starts writing the shard in Qdrant's `folder`. Unless the write succeeds, the next backup reads the whole shard.
+    /// Starts storing the shard whose data is in Qdrant's directory `folder`. If this write does not succeed, the next
+    /// backup reads the whole shard.
     pub(super) fn begin(&self, folder: &Path) -> Result<Increment, StoreError> {
         let writer = self.open()?.write().map_err(translated)?;
         self.remembered().retain(|_, shard| shard.is_trusted());

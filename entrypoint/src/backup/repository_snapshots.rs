@@ -87,8 +87,8 @@ impl BackupStore {
         Ok(())
     }
 
-    /// Writes the restic snapshot of a backup. Without `settings` it replaces a lost snapshot, and a restore then warns
-    /// that the settings are missing.
+    /// Writes the restic snapshot of a backup. `settings` is `None` when a lost snapshot is being recreated; a restore
+    /// then warns that the cluster settings are missing.
     pub(super) async fn snapshot(
         &self,
         manifest: &BackupManifest,
@@ -163,7 +163,7 @@ fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
         file("backup.json", manifest)?,
         Node::Folder("collections".to_owned(), complete),
     ];
-    // List these separately, so that a restic user does not mistake a partial collection for a complete one.
+    // Put incomplete collections in their own folder, so that a restic user does not mistake them for complete ones.
     if !incomplete.is_empty() {
         root.push(Node::Folder("incomplete".to_owned(), incomplete));
     }

@@ -21,7 +21,7 @@ use crate::runtime::pause;
 
 /// The cluster metadata key that holds the pending request.
 const KEY: MetadataKey<Record> = MetadataKey::request("entrypoint.take");
-/// The maximum length of the owner, which is copied into the backup's records.
+/// The maximum length of the requester's name (`owner`), which is copied into the backup's records.
 const LONGEST_NAME: usize = 200;
 
 /// The body of `POST /v1/backups`.
@@ -51,7 +51,7 @@ pub(crate) struct Record {
     pub at: Utc,
 }
 
-/// The state of the request key in the cluster metadata.
+/// What the cluster metadata holds under the key for backup requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StoredRequest {
     /// No request is pending.
@@ -92,7 +92,7 @@ pub(crate) enum RequestError {
     Clock,
     #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// Reading the pause, or reading or writing the request, failed.
+    /// Reading the controller's pause record, or reading or writing the backup request, failed.
     #[error("cannot access the cluster metadata")]
     Metadata(#[from] MetadataError),
 }

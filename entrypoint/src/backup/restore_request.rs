@@ -43,7 +43,7 @@ use crate::runtime::pause;
 
 const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from the store yet";
 
-/// The maximum length of an owner, in bytes.
+/// The maximum length of the requester's name (`owner`), in bytes.
 const MAX_OWNER_BYTES: usize = 200;
 
 /// The body of `DELETE /v1/restores`.
@@ -65,7 +65,7 @@ pub enum Taken {
 }
 
 impl Taken {
-    /// One line for the log.
+    /// A one-line description of the accepted restore request, for the log.
     pub(crate) fn summary(&self) -> String {
         match self {
             Self::Job(job) => {
@@ -172,7 +172,7 @@ pub struct LocalView {
     pub store: Option<StoreId>,
     /// The oldest Qdrant version among the members.
     pub oldest_qdrant: Observed<String>,
-    /// A member that cannot restore from another cluster's store.
+    /// A member task whose version is too old to restore from another cluster's store, if there is one.
     pub outdated_member: Option<TaskId>,
 }
 
@@ -356,7 +356,7 @@ impl RestoreRequests {
         }
         decision.lost = match catalog {
             Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),
-            // The store may be gone for good, so do not wait for it. Report the losses that the restore record shows.
+            // The store may be permanently lost, so do not wait for it. List the losses from the restore record.
             Err(RequestError::Unread(why)) => {
                 tracing::warn!(
                     "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
@@ -375,7 +375,7 @@ impl RestoreRequests {
         self.record_decision(ask, decision).await
     }
 
-    /// Records the decision, unless this is a dry run.
+    /// Writes the operator's restore decision to the cluster metadata, unless this is a dry run.
     async fn record_decision(
         &self,
         ask: &Ask,
@@ -464,7 +464,7 @@ impl RestoreRequests {
         }
     }
 
-    /// The manifest of the requested backup, or of the newest one that has the requested collections.
+    /// The manifest of the requested backup, or of the newest backup that has the requested collections.
     async fn manifest(
         &self,
         ask: &Ask,

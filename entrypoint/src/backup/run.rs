@@ -35,7 +35,7 @@ use crate::log::chain;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::store::{Created, StoreError};
 
-/// Replicas that could not be read; another one is chosen next time.
+/// Replicas that could not be read for a backup. The next attempt chooses other replicas of those shards.
 pub(crate) type FailedReplicas = BTreeSet<(ShardRef, PeerId)>;
 
 /// What triggered a backup.
@@ -46,7 +46,7 @@ pub(super) enum Trigger {
     Shutdown(BTreeMap<PeerId, Duration>),
 }
 
-/// The cluster as it was just observed.
+/// A fresh view of the cluster and its collections, used to plan or finish a backup.
 pub(super) struct Observation {
     pub(super) view: ClusterView,
     pub(super) described: CollectionDescriptions,
@@ -93,7 +93,7 @@ pub(super) fn source(
 }
 
 impl BackupRun<'_> {
-    /// Chooses a source for each shard. If the planner finds no plan, the error can be downcast to [`NoPlan`].
+    /// Chooses a source replica for each shard. If the planner finds no plan, the error can be downcast to [`NoPlan`].
     pub(super) async fn plan(
         &self,
         backup: BackupId,
@@ -114,7 +114,7 @@ impl BackupRun<'_> {
             Trigger::Shutdown(closed) => {
                 order.origin = BackupOrigin::Stop;
                 order.shut.clone_from(closed);
-                // A shutdown has no time for a source that timed out in the previous backup.
+                // Time is short during a shutdown, so avoid source replicas that timed out in the previous backup.
                 let timed_out = order.previous.iter().filter(|(_, (_, bytes))| *bytes == 0);
                 order
                     .failed_before
@@ -167,8 +167,8 @@ impl BackupRun<'_> {
         Ok(created)
     }
 
-    /// Stores the manifest for the uploaded parts. If one already exists, another controller wrote it from the same
-    /// plan.
+    /// Stores the manifest for the uploaded parts. If a manifest already exists, another controller wrote it from the
+    /// same plan.
     pub(super) async fn finish(
         &self,
         plan: &BackupPlan,
@@ -205,7 +205,7 @@ impl BackupRun<'_> {
         let settings = ClusterSettings::of(self.storage, view);
         let kept = self.backup_store.keep(&manifest, &settings).await;
         kept.map_err(|error| match error.is_damage() {
-            // Some of the uploaded data has been lost since. The next backup uploads it again.
+            // Some data has been lost from the repository since its upload. The next backup uploads it again.
             true => NotFinished::Never(chain(&error)),
             false => NotFinished::NotNow(chain(&error)),
         })?;
@@ -217,8 +217,8 @@ impl BackupRun<'_> {
         Ok((manifest, created))
     }
 
-    /// Builds the order for a scheduled backup of all collections, and marks in `seen` the replicas and collections
-    /// that must not be used.
+    /// Builds the planner's input for a scheduled backup of all collections, and marks in `seen` the replicas and
+    /// collections that must not be used.
     async fn order(
         &self,
         backup: BackupId,
@@ -281,7 +281,8 @@ impl BackupRun<'_> {
         }
     }
 
-    /// The previous source of each shard of these collections. A read error only makes the backup slower.
+    /// The replica that the previous backup read for each shard of these collections. Read errors are ignored, because
+    /// they only make the next backup slower.
     async fn previous_sources(
         &self,
         catalog: &BackupCatalog,
@@ -290,7 +291,7 @@ impl BackupRun<'_> {
         let mut wanted = names.clone();
         let mut sources = PreviousSources::new();
         for seen in catalog.seen().iter().rev() {
-            // Peers of an earlier generation are gone.
+            // Consider only backups of this generation, because the peers of earlier generations no longer exist.
             let ours = seen
                 .contents()
                 .filter(|it| it.generation == self.source.generation);

@@ -44,7 +44,7 @@ impl Sampler {
         }
     }
 
-    /// Restricts searches to the shard's key. With custom sharding, the same point id may exist under several keys.
+    /// Restricts searches to this shard's shard key. With custom sharding, a point id may exist under several keys.
     #[must_use]
     pub(crate) fn keyed(self, description: Option<&CollectionDescription>) -> Self {
         let key = description.and_then(|what| what.keys.get(&ShardId(self.shard)));

@@ -26,7 +26,7 @@ use super::{BackupStore, FileError, FileReader};
 use crate::events;
 use crate::log::chain;
 
-/// The route of [`FileServer::serve`]. It is a wildcard so that this module also rejects invalid paths.
+/// The route of [`FileServer::serve`]. It is a wildcard so that this module, not the router, rejects invalid paths.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
 pub(super) const ROOT: &str = "/v1/";
 
@@ -58,7 +58,7 @@ pub(crate) fn path(
     format!("{ROOT}{}/{file}", layout::backup_folder(backup))
 }
 
-/// Parses a path. Returns `None` unless it has exactly the form that [`path`] produces.
+/// Parses the URL path of a backup file. Returns `None` unless it has exactly the form that [`path`] produces.
 pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
     let below = text.strip_prefix(ROOT)?;
     let folder = [layout::SETS, "backups"]
@@ -189,13 +189,13 @@ impl FileServer {
             backup,
             file: layout::payload(index, shard, peer),
         })?;
-        // The manifest may be large, and the wait for a read slot may be long.
+        // Free the manifest now: it may be large, and the wait for a read slot may be long.
         drop(manifest);
         let file = self
             .backup_store
             .open(backup, index, &listed, self.wait)
             .await?;
-        // Check again, because the backup and its files may have been deleted during the wait.
+        // Check for a tombstone again, because the backup may have been deleted while waiting for a read slot.
         self.ensure_not_deleted(backup).await?;
         let file = file.ok_or_else(|| NotServed::Gone {
             path: path.to_owned(),

@@ -1,7 +1,8 @@
 //! Serves files from another cluster's store to this task's Qdrant.
 //!
-//! The URL carries only the job's token; the store comes from the job's record. The route differs from that of
-//! this cluster's backups, so an older task answers 404 instead of serving its own backup of the same id.
+//! The URL carries only the restore job's token; the store's location comes from the job's record. The route differs
+//! from the route for this cluster's backups, so a task of an older version returns 404 instead of serving this
+//! cluster's backup with the same id.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -21,12 +22,12 @@ use crate::qdrant::metadata;
 pub(crate) const ROUTE: &str = "/v1/restores/{*file}";
 const PREFIX: &str = "/v1/restores/";
 
-/// Turns a [`serve_file::path`] into the path of that file in the other store of `job`.
+/// Converts a [`serve_file::path`] into the URL path that serves the file from the source store of the restore `job`.
 pub(super) fn path(job: &Token, file: &str) -> String {
     format!("{PREFIX}{job}/{}", file.trim_start_matches(ROOT))
 }
 
-/// The inverse of [`path`], with the backup.
+/// The inverse of [`path`]: returns the restore job's token, the backup ID and the [`serve_file::path`].
 fn parse(path: &str) -> Option<(Token, BackupId, String)> {
     let (job, file) = path.strip_prefix(PREFIX)?.split_once('/')?;
     let file = format!("{ROOT}{file}");
@@ -34,7 +35,7 @@ fn parse(path: &str) -> Option<(Token, BackupId, String)> {
     Some((job.into(), backup, file))
 }
 
-/// Answers a request for `path`. `qdrant` is this task's.
+/// Serves the shard file at `path` from another cluster's store. `qdrant` connects to the local Qdrant.
 pub(crate) async fn serve(sources: &RestoreSources, qdrant: &Client, path: &str) -> Response {
     let Some((job, backup, file)) = parse(path) else {
         let why = "This is not the path of a shard file of a restore\n";

@@ -64,7 +64,7 @@ pub struct BackupStore {
 struct Shared {
     place: String,
     call_timeout: Duration,
-    /// The timeout for shard files.
+    /// How long reading or writing a shard file may make no progress.
     files: Duration,
     store: Arc<dyn Store>,
     records: Pool,
@@ -72,9 +72,9 @@ struct Shared {
     written: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
-    /// Runs operations on the whole repository.
+    /// The thread pool for operations on the whole restic repository.
     snapshots: Pool,
-    /// Runs the check of all packs, which continues after a timeout and must not delay the completion of a backup.
+    /// The thread pool for checking all packs. A check continues after its timeout and must not delay a running backup.
     mending: Pool,
     pruning: Pool,
 }
@@ -82,7 +82,7 @@ struct Shared {
 /// The contents of a backup's folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupFiles {
-    /// The recognized entries with their sizes in bytes, sorted.
+    /// The files that belong to the backup, with their sizes in bytes, sorted.
     pub ours: Vec<(BackupEntry, u64)>,
     /// The paths of unrecognized files. They are never deleted, so they keep the folder from being removed.
     pub foreign: Vec<String>,
@@ -111,8 +111,8 @@ impl BackupStore {
         Self::with_repository(store, call_timeout, restic)
     }
 
-    /// The backups in another cluster's `store`, which one of `passwords` or the default opens. Only the count of
-    /// served bytes is shared with `self`.
+    /// Opens the backups in another cluster's `store`, using the default password or one of `passwords`. The new handle
+    /// shares only the counter of served bytes with `self`.
     pub(super) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Secret]) -> Self {
         let passwords = passwords.iter().map(|it| it.expose().to_owned()).collect();
         let restic = BackupRepository::new(Arc::clone(&store), ::repository::OPEN)
@@ -150,7 +150,7 @@ impl BackupStore {
         }
     }
 
-    /// A handle that writes files at normal priority, for when Qdrant has stopped serving and waits for the backup.
+    /// A handle that writes files at normal CPU priority, for a backup during which Qdrant no longer serves clients.
     #[must_use]
     pub fn at_normal_priority(&self) -> Self {
         Self {
@@ -189,7 +189,7 @@ impl BackupStore {
             .collect()
     }
 
-    /// Whether a record call has exceeded its timeout and is still running.
+    /// Whether a read or write of a backup record has exceeded its timeout and is still running.
     pub(super) fn hangs(&self) -> bool {
         !self.shared.records.stuck().is_empty()
     }
@@ -490,7 +490,7 @@ impl BackupStore {
         self.shared.mending.write(call, move || restic.mend()).await
     }
 
-    /// During a password change, writes the key file of the new password unless that is done.
+    /// During a password change, writes the repository's key file for the new password if it does not exist yet.
     pub(super) async fn add_password(&self) -> Result<(), StoreError> {
         let restic = Arc::clone(&self.shared.restic);
         if !restic.is_password_pending() {
@@ -503,7 +503,7 @@ impl BackupStore {
             .await
     }
 
-    /// The bytes that this task has served to a Qdrant that restores.
+    /// The number of bytes of backup files that this task has served to Qdrant for restores.
     pub(crate) fn served(&self) -> u64 {
         self.served.load(Ordering::Relaxed)
     }
@@ -512,7 +512,7 @@ impl BackupStore {
         self.served.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// The bytes that this task has read and added for backups into the repository.
+    /// How many bytes this task has read from Qdrant and added to the restic repository for backups.
     pub(crate) fn bytes(&self) -> crate::runtime::status::BackupBytes {
         *self.shared.restic.bytes()
     }

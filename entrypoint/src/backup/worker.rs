@@ -31,7 +31,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before a failed store operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A running backup, and this task's identity in it.
+/// A running backup, with the generation and peer id under which this task takes part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BackupCall {
     /// The backup ID from the leader's node report.
@@ -49,7 +49,7 @@ pub(crate) struct BackupWorker {
     task: TaskId,
     /// Qdrant's storage directory.
     storage: PathBuf,
-    /// The last backup for which this task finished its work.
+    /// The last backup for which this task finished its uploads.
     done: Option<BackupId>,
 }
 
@@ -222,7 +222,7 @@ impl BackupWorker {
                 );
                 PartOutcome::Taken(taken)
             }
-            // An earlier file still occupies the I/O thread. Retry: it either finishes or the whole store is hung.
+            // An earlier file still occupies the I/O thread. Retry: either that file finishes or the store is hung.
             Err(UploadError::File(
                 error @ (FileError::Occupied { .. } | FileError::Stuck { .. }),
             )) => {

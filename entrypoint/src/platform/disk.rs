@@ -25,11 +25,11 @@ const STATE_DIR: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
 /// A marker file with the ID of the task that became ready on this disk.
 const SERVED: &str = "served";
-/// Holds the peer ID, so that it is still known if Qdrant's Raft state is corrupt.
+/// A file that holds a copy of the peer ID, so that the ID is still known if Qdrant's Raft state is corrupt.
 const PEER: &str = "peer";
 const QUARANTINE: &str = "aside";
-/// A marker file that exists while Qdrant's files are being deleted or quarantined. That must complete
-/// ([`Disk::finish`]) before the disk is used for anything else.
+/// A marker file that exists while Qdrant's files are being deleted or quarantined. An interrupted operation must be
+/// completed ([`Disk::finish`]) before the disk is used for anything else.
 const FREEING: &str = "freeing";
 /// The size limit for reading a data label. A real one has a few hundred bytes.
 const LABEL_LIMIT: u64 = 64 << 10;
@@ -124,7 +124,7 @@ impl<T> At<T> for io::Result<T> {
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     storage: PathBuf,
-    /// The last Raft state that could be read, for when it is damaged later.
+    /// The last Raft state that was read successfully, kept in case the file becomes corrupt later.
     last_raft: Arc<Mutex<Option<raft::Raft>>>,
 }
 

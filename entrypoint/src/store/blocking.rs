@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{Op, StoreError};
 
-/// Store calls need little stack, and the default size would count against PID 1's memory budget.
+/// The stack size of I/O threads. Store calls need little, and the default would count against PID 1's memory budget.
 const STACK: usize = 512 * 1024;
 
 /// A store operation that has not returned yet, reported in the status and in alarms.
@@ -95,7 +95,7 @@ impl Call {
 pub(crate) enum NotBegun {
     /// Another job is past its deadline.
     Hung(Stuck),
-    /// No thread became free in time. Holds one of the running jobs, or `None` if they have all just finished.
+    /// No thread became free in time. Holds one of the running jobs, or `None` if all jobs have just finished.
     Occupied(Option<Stuck>),
     Thread(std::io::Error),
 }
@@ -159,7 +159,7 @@ impl Progress {
 #[derive(Debug)]
 pub(crate) struct Job<T> {
     pub(crate) progress: Arc<Progress>,
-    /// Closed without a value if the work panics.
+    /// Receives the job's result. The channel is closed without a value if the job panics.
     pub(crate) answer: oneshot::Receiver<T>,
 }
 
@@ -244,7 +244,7 @@ impl Pool {
         answer.unwrap_or_else(|| Err(call.no_answer().unclear(call.op, &call.path)))
     }
 
-    /// Returns `None` if the job started and then timed out.
+    /// Runs `work` and returns its result, or `None` if the job started and then timed out.
     async fn answer<T: Send + 'static>(
         &self,
         call: &Call,

@@ -106,7 +106,7 @@ pub enum StoreError {
         /// The underlying OS or S3 error.
         source: io::Error,
     },
-    /// A write to another cluster's store. It was not attempted.
+    /// A write to another cluster's store was refused without being attempted, because that store is opened read-only.
     #[error("store: refusing to {op} {path}: {store} belongs to another cluster")]
     WriteRefused {
         /// The refused operation.
@@ -116,7 +116,7 @@ pub enum StoreError {
         /// The other cluster's store.
         store: String,
     },
-    /// Another cluster's store denies a read.
+    /// Read access to another cluster's store was denied.
     #[error(
         "store: cannot {op} {path}: not permitted; give this task's user or role read access (on S3: s3:GetObject and s3:ListBucket)"
     )]

@@ -2,8 +2,9 @@
 
 use super::{Op, StoreError};
 
-/// Returns what was read back after an exclusive create; the caller checks whether it is its own. `attempt` is used
-/// only to explain why nothing was found, because over NFS and HTTP a write can succeed and still report an error.
+/// Returns the value that was read back after an exclusive create; the caller checks whether it wrote that value.
+/// `attempt` is used only to explain a missing value, because over NFS and HTTP a write can succeed and still report
+/// an error.
 pub(crate) fn decide<T>(
     op: Op,
     place: &str,

@@ -8,7 +8,7 @@ use super::{
     BlobReader, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store, StoreError,
 };
 
-/// Forwards reads. No other call reaches the inner store.
+/// A store wrapper that forwards reads to the inner store and refuses all other calls.
 pub(super) struct ReadOnlyStore(pub(super) Arc<dyn Store>);
 
 impl ReadOnlyStore {
@@ -21,7 +21,7 @@ impl ReadOnlyStore {
     }
 }
 
-/// The usual permission error asks for write access, which nobody should grant here.
+/// Replaces a permission error, whose message asks for write access, with one that asks only for read access.
 fn read_error(error: StoreError) -> StoreError {
     match error {
         StoreError::Permission { op, path, source } => {
@@ -102,7 +102,7 @@ impl Store for ReadOnlyStore {
         self.refuse(Op::Remove, key.as_str())
     }
 
-    /// A directory store may write a file to read the file server's clock.
+    /// Refused like a write, because a directory store may create a file here to read the file server's clock.
     fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
         self.refuse(Op::Remove, prefix.as_str())
     }

@@ -50,9 +50,9 @@ pub(crate) enum StoreRecordError {
 /// How much of the store an iteration of the reconcile loop reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Everything, members and leases included.
+    /// All cluster records, including member records and leases.
     Full,
-    /// Only the identity and the generations, which is enough for a member of a stable cluster.
+    /// Only the store's identity and the generation records, which is enough for a member of a stable cluster.
     Generations,
 }
 
@@ -202,8 +202,8 @@ impl StoreRecords {
         Ok((store, own))
     }
 
-    /// Checks that records that could not be found have really been deleted. One that is still listed must count as
-    /// unknown, never as missing.
+    /// Checks that the records that a read did not find have really been deleted. A record that is still listed must
+    /// count as unknown, never as missing.
     async fn ensure_deleted(&self, unseen: &[Key]) -> Result<(), StoreRecordError> {
         for key in unseen {
             if self.store.is_listed(key).await? {
@@ -331,7 +331,7 @@ impl StoreRecords {
         }
     }
 
-    /// Renews the lease of our claim.
+    /// Renews the lease of this task's claim on the next generation.
     pub(crate) async fn renew(
         &mut self,
         generation: &GenerationId,
@@ -363,7 +363,7 @@ impl StoreRecords {
         Ok(self.create(&key, &ours).await?.unwrap_or(ours))
     }
 
-    /// Returns the cluster's certificate authority, storing `ours` if there is none yet.
+    /// Returns the cluster's certificate authority. If the store has none yet, stores and returns `ours`.
     pub(crate) async fn authority(
         &mut self,
         ours: &Authority,
@@ -437,7 +437,7 @@ impl StoreRecords {
             .await
     }
 
-    /// Creates a record exclusively. Returns `None` if ours is stored, otherwise the existing record.
+    /// Creates a record exclusively. Returns `None` if `record` is now stored, otherwise the different existing record.
     async fn create<T>(&mut self, key: &Key, record: &T) -> Result<Option<T>, StoreRecordError>
     where
         T: Serialize + DeserializeOwned,

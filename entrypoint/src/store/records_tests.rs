@@ -211,7 +211,7 @@ async fn a_manifest_is_a_backup_and_a_plan_is_not() {
     // A shallow read does not check for backups and reports `None`.
     let shallow = a.observe(Depth::Generations).await;
     assert_eq!(shallow.known().unwrap().backups, None);
-    // An unreadable manifest makes the store unknown, instead of counting as no backup.
+    // An unreadable manifest makes the store's state unknown, instead of counting as a missing backup.
     std::fs::remove_file(backup.join("manifest.json")).unwrap();
     std::fs::create_dir(backup.join("manifest.json")).unwrap();
     assert!(a.observe(Depth::Full).await.known().is_none());

@@ -44,7 +44,7 @@ fn the_password_is_changed_in_two_rolling_updates() {
         assert_eq!(leader.mend().unwrap(), [""; 0]);
         assert!(!opens(dir, OPEN));
     }
-    // A task that still runs with the old password restores its key files and leaves the new ones.
+    // A task that still runs with the old password recreates its own key files and keeps those of the new password.
     assert_eq!((old.mend().unwrap().len(), keys(dir)), (2, 4));
     new.mend().unwrap();
     assert_eq!(keys(dir), 2);

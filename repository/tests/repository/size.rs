@@ -20,7 +20,7 @@ struct Calls {
     most: usize,
 }
 
-/// Counts calls, and blocks the first ones until `wanted` of them run concurrently.
+/// Counts backend calls, and blocks the first calls until `wanted` of them run concurrently.
 #[derive(Default)]
 struct Meter {
     wanted: usize,
@@ -217,7 +217,7 @@ fn a_prune_writes_bounded_index_files_and_leaves_those_that_do_not_change() {
     prune(&ours, 3);
     let second = index_files(dir.path());
     assert_eq!((second.len(), second.intersection(&first).count()), (3, 2));
-    // A full file is rewritten when one of its packs is marked, and again when that is removed.
+    // A full index file is rewritten when one of its packs is marked for deletion, and again when the pack is removed.
     ours.forget(snapshots[0]).unwrap();
     assert!(prune(&ours, 25).marked > 0);
     assert!(!ours.write().unwrap().may_reuse_file(trees[0]).unwrap());
@@ -330,7 +330,8 @@ fn overlapping_prunes_leave_every_pack_in_the_index() {
     let (dir, content) = (dir.path(), numbers(0..26_000));
     let tree = write_chunks(&open(dir), &content, 8);
     prune(&open(dir), 1);
-    // The first leader marks all packs. The second needs them, so the old file is correct for it.
+    // The first prune marks all packs and stalls. The second prune needs the packs, so the old index file looks
+    // correct to it, although the first prune later removes that file.
     let old = stalled_prune(dir, 25);
     keep(&open(dir), "a", tree);
     prune(&open(dir), 26);

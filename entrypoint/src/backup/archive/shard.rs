@@ -17,7 +17,7 @@ use super::{Fault, Summary};
 
 /// JSON files up to this size are parsed. Qdrant's own are a few hundred bytes.
 const MAX_JSON: u64 = 256 * 1024;
-/// Far above any real shard, which has about one segment per core plus a few during optimization.
+/// A limit on segments, far above any real shard, which has about one per core plus a few during optimization.
 const MAX_SEGMENTS: usize = 65_536;
 
 const STATE: &str = "segment.json";
@@ -90,7 +90,8 @@ impl Shard {
     /// Checks at the end of the archive that nothing required is missing.
     pub(super) fn finish(mut self) -> Result<Summary, Fault> {
         self.close_segment()?;
-        // The clock files are optional: v1.18.3 sends only those already written. If they fail, the WAL is missing too.
+        // The clock files are optional, because Qdrant v1.18.3 sends only those that are already on disk. If archiving
+        // them fails, the stream ends before the WAL, so the failure is still detected.
         let needed = [
             (Step::Segments, "every segment"),
             (Step::Wal, "the write-ahead log (wal/)"),
@@ -181,7 +182,7 @@ impl Shard {
                 if segment.state {
                     return bad("appears twice");
                 }
-                // These two files are checked when the nested archive ends.
+                // The segment's state and version files are checked later, when the nested archive ends.
                 (segment.state, segment.version) = (true, true);
                 self.current = EntryHandling::Nested {
                     path: entry.path.clone(),

@@ -54,7 +54,7 @@ enum State {
 struct Pending {
     entry: Entry,
     real: u64,
-    /// The end offset of the last data region. `sum` is the total length of all regions.
+    /// The end offset of the last data region so far. The next field, `sum`, is the total length of these regions.
     end: u64,
     sum: u64,
 }
@@ -361,7 +361,7 @@ impl Reader {
                 _ if key.starts_with(b"GNU.sparse.") => {
                     return Err(Fault::Extended("uses an unsupported sparse file format"));
                 }
-                // Times, owners and comments.
+                // Other pax keys, such as times, owners and comments, are ignored.
                 _ => {}
             }
             rest = later;

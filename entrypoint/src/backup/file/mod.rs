@@ -1,8 +1,8 @@
 //! Writes one shard into a backup. A write succeeds only once the file is durable and has been read back.
 //!
-//! The stream is validated as it arrives ([`crate::backup::archive`]), so a truncated one never becomes visible. The
-//! file is then read back and compared. One that differs stays visible but is harmless: no part record refers to it,
-//! and it is deleted with its backup.
+//! The stream is validated as it arrives ([`crate::backup::archive`]), so a truncated snapshot never becomes visible.
+//! The file is then read back and compared. A file that differs stays visible but is harmless: no part record refers
+//! to it, and it is deleted with its backup.
 
 mod reader;
 mod target;
@@ -31,7 +31,7 @@ const PIECES: usize = 4;
 #[derive(Debug)]
 pub struct FileWriter {
     job: Job<Result<StoredShard, FileError>>,
-    /// `None` once the write is aborted. Closing the channel tells the thread to stop.
+    /// Sends data to the writer thread. `None` once the write is aborted; closing the channel stops the thread.
     pieces: Option<mpsc::Sender<Message>>,
     known: Option<KnownFiles>,
 }
@@ -69,7 +69,7 @@ impl FileWriter {
         }
     }
 
-    /// The files that a partial snapshot may omit, or `None` if a full snapshot is required.
+    /// The segment files that Qdrant may omit from a partial snapshot, or `None` if a full snapshot is required.
     #[must_use]
     pub fn known(&self) -> Option<&KnownFiles> {
         self.known.as_ref()
@@ -132,7 +132,7 @@ impl FileWriter {
         }
     }
 
-    /// The error with which the thread ended early.
+    /// Waits for the error that made the writer thread exit early.
     async fn verdict(&mut self) -> FileError {
         self.answer().await.err().unwrap_or_else(|| self.over())
     }

@@ -9,8 +9,8 @@ use crate::backup::FileError;
 use crate::store::blocking::{Call, Pool, Progress};
 use crate::store::{BlobReader, Key, Op, StoreError};
 
-/// The maximum size of a piece. A file holds at most three in memory, apart from the store's own buffers: one being
-/// read, one queued, and one with the consumer.
+/// The maximum size of a piece of file data. A reader holds at most three pieces in memory, apart from the store's own
+/// buffers: one being read, one queued, and one with the consumer.
 const PIECE: usize = 256 * 1024;
 
 /// Opens the file for a key, in the backup's folder or in the repository. It may block indefinitely.
@@ -23,7 +23,7 @@ pub struct FileReader {
     size: u64,
     given: u64,
     progress: Arc<Progress>,
-    /// Dropping this receiver tells the thread to stop.
+    /// Receives data from the reader thread. Dropping this receiver stops the thread.
     pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
 
@@ -139,7 +139,7 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// The next piece, `None` after the last.
+    /// Reads the next piece of the file, or returns `None` at the end of the file.
     fn piece(&mut self) -> Result<Option<Bytes>, StoreError> {
         let length = usize::try_from(self.left).map_or(PIECE, |left| left.min(PIECE));
         if length == 0 {

@@ -1,4 +1,4 @@
-//! Where a shard is stored: a file of its backup, or the backup repository.
+//! Where a shard snapshot is stored: as a plain file in the backup's folder, or in the restic repository.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct StoredShard {
     pub sha256: Option<Sha256>,
     /// The restic tree that holds the snapshot, if it is stored in the repository.
     pub tree: Option<Sha256>,
-    /// The bytes that Qdrant has sent.
+    /// The number of snapshot bytes received from Qdrant.
     pub read: u64,
     /// The bytes added to the store.
     pub added: u64,

@@ -42,7 +42,7 @@ impl Work<'_> {
         }
         self.progress.enter(Op::Publish);
         let written = writer.finish()?;
-        // The repository has already read back the new data.
+        // Only a plain file is read back here. The restic repository reads back its new data itself.
         let (Target::File(store), Some(sha256)) = (self.target, written.sha256) else {
             return Ok(written);
         };

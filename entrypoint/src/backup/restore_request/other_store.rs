@@ -1,4 +1,5 @@
-//! Chooses the backup for a request with `from`. The catalog of the other store lives only for this request.
+//! Chooses the backup for a restore request that names another cluster's store in `from`. That store's catalog is read
+//! for each request and is not cached.
 
 use planner::backup::restore::other_store::{ensure_supported, located};
 use planner::backup::restore::request::ExistingCollections;
@@ -11,7 +12,7 @@ use crate::backup::other_store::OtherStore;
 const CHECK_NAMES: &str = "check --collection and --backup against the other cluster";
 
 impl RestoreRequests {
-    /// The backup to restore from the store at `url`, and the job's `source`.
+    /// The manifest of the backup to restore from the store at `url`, and the value for the restore job's `source`.
     pub(super) async fn manifest_in_other_store(
         &self,
         url: &str,

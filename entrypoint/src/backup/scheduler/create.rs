@@ -26,7 +26,7 @@ use crate::events;
 use crate::log::chain;
 use crate::store::Created;
 
-/// The timeout for the repository check before a backup. It is short, because the plan ages during the check.
+/// The timeout for the repository check before a backup. It is short, because the backup plan goes stale meanwhile.
 const REPOSITORY_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The backup that is in progress.
@@ -177,7 +177,7 @@ impl BackupScheduler {
             return self.abort(plan, now, &why.to_string()).await;
         }
         let waits = awaited(plan, &running_backup.parts, &view);
-        // Wait for the sources for half of the time limit. After that, an incomplete backup is better than none.
+        // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
         if let Some((index, shard, holder)) = waits.first()
             && age < FINISH_WITHIN / 2
         {
@@ -193,7 +193,8 @@ impl BackupScheduler {
         {
             bail!("is waiting for the configuration of collection {what}");
         }
-        // In a cluster, a single backup is slow whenever a source is replaced or reads a shard in full.
+        // With several nodes, one slow backup is normal when a source is replaced or reads a shard in full, so only
+        // several slow backups in a row raise the alarm.
         let in_a_row = if view.peers.len() == 1 { 1 } else { 3 };
         let seen = Observation {
             view,
@@ -230,7 +231,7 @@ impl BackupScheduler {
         let cluster = &plan.source.cluster;
         let tombstone = tombstone(backup, cluster, &self.settings.task, now, why);
         let created = self.backup_store.create(&tombstone).await;
-        // An existing tombstone has the same effect.
+        // Ignore whether a tombstone already existed: any tombstone aborts the backup.
         let _ = created?;
         tracing::warn!(
             event = events::BACKUP_GIVEN_UP,

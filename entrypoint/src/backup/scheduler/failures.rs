@@ -26,8 +26,8 @@ impl Failures {
         self.alarm = Some(format!("backups cannot run: {why}"));
     }
 
-    /// Records a finished backup. The alarm needs two incomplete backups in a row, because one is expected whenever a
-    /// source dies, and the next backup uses another replica.
+    /// Records a finished backup. The alarm needs two incomplete backups in a row, because a single incomplete backup
+    /// is expected whenever a source task dies. The next backup then uses another replica.
     pub(super) fn made(&mut self, manifest: &BackupManifest) {
         if manifest.scope != BackupScope::All {
             return;

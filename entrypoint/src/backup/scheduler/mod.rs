@@ -48,7 +48,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, it is not skipped after a
 /// short time.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
-/// The pause between attempts to write the key file of a new password.
+/// The delay between attempts to write the repository's key file for a new backup password.
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
 /// The alarm text for a final backup that is likely to time out. It is constant, because a changed text is a new alarm.
@@ -80,7 +80,7 @@ pub(crate) struct BackupScheduler {
     backup_store: BackupStore,
     shared_status: channel::Sender<SharedStatus>,
     leadership: Leadership,
-    /// `None` until the system time is valid.
+    /// The state kept between iterations. `None` until the system time is valid.
     state: Option<SchedulerState>,
     pruner: Pruner,
     repository_pruning: RepositoryPruning,
@@ -97,7 +97,7 @@ pub(crate) struct BackupScheduler {
     warning: Option<String>,
     /// Whether the final backup is unlikely to finish within the stop timeout.
     final_backup_too_slow: bool,
-    /// The number of consecutive backups that took too long for a final backup.
+    /// The number of consecutive backups that took longer than the time available for a final backup.
     slow_backups: u32,
     password_tried: Option<Instant>,
 }
@@ -114,11 +114,11 @@ struct SchedulerState {
     left_out: Option<String>,
     clock: BackupSchedule,
     idle: Idle,
-    /// Reloaded after every change that this scheduler makes to the store.
+    /// The catalog of backups, reloaded after every change that this scheduler makes to the store.
     catalog: BackupCatalog,
     /// The Qdrant version. It is read only once, because it cannot change within a task.
     qdrant: Option<String>,
-    /// The request for which the catalog has already been reloaded.
+    /// The token of the backup request for which the catalog has already been reloaded.
     reloaded_for: Option<Token>,
     /// When and why planning the requested backup last failed.
     last_plan_failure: Option<(Instant, String)>,
@@ -184,7 +184,7 @@ impl BackupScheduler {
             bail!("backups and retention are suspended while the cluster is being restored");
         }
         self.add_password();
-        // Always check for a pause before anything is deleted.
+        // Before any backup is deleted, always check whether an operator has paused the controller.
         let prunes = self.pruner.is_behind() || !state.catalog.is_fresh(Instant::now());
         let (mut paused, mut stored_request) = (None, StoredRequest::Nothing);
         if !state.idle.lasts(&self.shared_status) || prunes {
@@ -205,7 +205,7 @@ impl BackupScheduler {
                 clock: None,
                 hold: None,
             };
-            // Ignore that the request must wait: the running backup's own wait reason is more useful.
+            // Discard the reason why the request must wait: the running backup's own wait reason is more useful.
             let _ = self.handle_request(stored_request.clone(), &input).await;
         }
         if let Some(running_backup) = self.running_backup.take() {
@@ -373,7 +373,7 @@ impl BackupScheduler {
     ) -> Result<()> {
         let (ours, running, catalog) =
             (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
-        // Read this before the reload, so that the catalog includes the records of the checks on these packs.
+        // Read the checked packs before the reload, so that the catalog includes their verification records.
         let checked = self
             .shared_status
             .borrow()

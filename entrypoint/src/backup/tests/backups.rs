@@ -113,7 +113,7 @@ async fn folder_returns_all_records_of_a_backup() {
 async fn read_error_marks_a_backup_as_unreadable_or_pinned() {
     let bench = bench(LONG);
     create_backup(&bench).await;
-    // The operations, in the order in which `folder` performs them.
+    // Fail each store operation in turn, in the order in which `folder` performs them.
     for (step, op) in [Op::Read, Op::Read, Op::Read, Op::List, Op::Read]
         .into_iter()
         .enumerate()

@@ -11,7 +11,7 @@ use crate::store::{Op, sha256};
 
 const FILE: &str = "c000/s0-1.shard";
 
-/// A manifest of one file with these bytes.
+/// A backup manifest that lists a single shard file with these contents.
 fn of(bytes: &[u8]) -> BackupManifest {
     let mut manifest = sample::manifest();
     let file = &mut manifest.collections[0].files[0];

@@ -55,7 +55,7 @@ pub(super) async fn write(
     file.finish().await.map(as_file)
 }
 
-/// Starts a file, retrying until the previous file's thread has finished.
+/// Starts writing a shard file, retrying until the previous file's writer thread has finished.
 async fn once_free(backup_store: &BackupStore, shard: u32) -> Result<FileWriter, FileError> {
     let end = Instant::now() + LONG;
     loop {
@@ -260,7 +260,7 @@ async fn ambiguous_publish_is_an_error_even_if_the_file_exists() {
         "{error:?}"
     );
     assert_eq!(bench.files(), [name(0)]);
-    // The read-back fails.
+    // Make the read-back after the write fail.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     let error = write(&bench.backup_store, 1, &small(0)).await.unwrap_err();
     assert!(
@@ -356,7 +356,7 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
 #[tokio::test]
 async fn every_step_has_a_timeout() {
     let bytes = small(0);
-    // Starting the file, publishing it, and reading it back.
+    // The store hangs in turn while the file is started, published and read back.
     for (op, visible) in [(Op::Write, false), (Op::Publish, true), (Op::Read, true)] {
         let bench = bench(SHORT);
         let gate = Gate::default();

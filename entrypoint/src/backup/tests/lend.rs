@@ -56,7 +56,7 @@ impl Port {
         let qdrant = qdrant_api::Client::new(nowhere, None, SHORT).unwrap();
         let waiting_tasks = WaitingTasks::default();
         let asking = BackupRequests::new(&config(&[]), qdrant.clone());
-        // These tests request no restore.
+        // These tests request no restore, so the restore handler gets a store that does not exist.
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let sources = RestoreSources::new(&config(&[]), backup_store);
@@ -278,7 +278,7 @@ async fn only_valid_backups_are_served() {
             404,
             "no manifest",
         ),
-        // Unfinished.
+        // An unfinished backup, which has a plan but no manifest.
         (
             |it| {
                 fs::remove_file(it.path("manifest.json")).unwrap();
@@ -356,7 +356,7 @@ async fn a_tombstone_written_during_the_request_is_honored() {
     let bench = bench(LONG);
     lay(&bench, &bytes(1000));
     let gate = Gate::default();
-    // The tombstone and the manifest, then the file.
+    // Let the reads of the tombstone and the manifest pass, then block the read of the shard file.
     bench.store.inject(Op::Read, Fault::Pass);
     bench.store.inject(Op::Read, Fault::Pass);
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
@@ -371,7 +371,7 @@ async fn a_tombstone_written_during_the_request_is_honored() {
     until_open(&bench, 0).await;
 }
 
-/// Downloads the file while it is modified after the first pieces.
+/// Downloads the shard file, and runs `change` to modify it after the first pieces have been read.
 async fn taken_while(bench: &Bench, change: impl FnOnce()) -> (u64, Vec<u8>, bool) {
     let gate = Gate::default();
     bench.store.inject_piece(Fault::Pass);
@@ -447,7 +447,7 @@ async fn a_hanging_read_breaks_the_connection_and_blocks_no_other_request() {
     let hung = async { taken(port.get(&target(), None).await).await };
     let others = async {
         arrival(&gate).await;
-        // Records, the runtime, and other files.
+        // While one read hangs, the async runtime, record access and other downloads still work.
         assert_eq!(bench.backup_store.backups().await.unwrap().len(), 1);
         let (_, came, clean) = taken(port.get(&target(), None).await).await;
         assert!(clean && came == bytes);
@@ -468,7 +468,7 @@ async fn a_hanging_read_breaks_the_connection_and_blocks_no_other_request() {
 
 #[tokio::test]
 async fn a_store_that_hangs_from_the_start_times_out() {
-    // The records, and the file.
+    // The store hangs first on reading the records, then on opening the shard file.
     for (passes, advice) in [
         (0, "is the volume reachable?"),
         (2, "check that the store is reachable"),
@@ -532,7 +532,7 @@ async fn four_files_are_served_at_a_time_and_the_next_waits() {
     assert_eq!(code, 503, "{text}");
     assert!(head.contains("retry-after: 10"), "{head}");
     assert!(text.contains("concurrency limit reached"), "{text}");
-    // Records do not wait for files.
+    // Record operations are not blocked by the downloads of shard files.
     assert_eq!(bench.backup_store.backups().await.unwrap().len(), 1);
     let fifth = async { taken(patient.get(&target(), None).await).await };
     tokio::pin!(fifth);

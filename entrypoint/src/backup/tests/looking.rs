@@ -11,7 +11,7 @@ use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
 
-/// Longer than a catalog with an unreadable backup stays fresh.
+/// A delay after which a catalog that contains an unreadable backup is stale.
 const LATER: Duration = Duration::from_secs(60);
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     assert!(catalog.is_fresh(first));
     assert!(!catalog.is_fresh(first + LATER));
 
-    // A second failure keeps the time of the first.
+    // After a second failed read, `unread_since` still reports the time of the first failure.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
     assert_eq!(catalog.unread_since(), Some(first));

@@ -1,4 +1,4 @@
-//! A restore from another cluster's store, from the request to the bytes that Qdrant fetches.
+//! Tests a restore from another cluster's store, from the request to the bytes that Qdrant downloads.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -55,7 +55,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
     found
 }
 
-/// The cluster that restores. Its own store has the same identity and backup id, and other bytes.
+/// The cluster that runs the restore. Its own store has the same store ID and backup ID, but different shard data.
 struct Staging {
     own: Bench,
     qdrant: Client,
@@ -92,7 +92,7 @@ impl Staging {
         })
     }
 
-    /// Puts a job on record that restores from `store`.
+    /// Writes a restore job that reads from `store` to the cluster metadata.
     async fn start(&self, store: &Bench) -> RestoreJob {
         let job = self.dry_run(request(store.dir.path())).await.unwrap();
         let record = serde_json::to_value(&job).unwrap();
@@ -100,7 +100,7 @@ impl Staging {
         job
     }
 
-    /// The body is `None` if it breaks off.
+    /// Requests `path` and returns the status and body. The body is `None` if the stream ends with an error.
     async fn get(&self, path: &str) -> (u16, Option<Vec<u8>>) {
         let response = serve_other_store::serve(&self.sources, &self.qdrant, path).await;
         let code = response.status().as_u16();

@@ -259,7 +259,7 @@ async fn leftovers_in_a_kept_backup_are_eventually_removed() {
     assert_eq!(bench.files(), before);
 }
 
-/// An empty folder is left by a controller that dies before it writes the plan.
+/// A controller that dies before it writes the backup plan leaves an empty backup folder.
 #[tokio::test]
 async fn empty_folder_is_removed_and_a_foreign_one_is_kept() {
     let bench = bench(LONG);

@@ -59,7 +59,7 @@ async fn found(bench: &Bench, manifest: &BackupManifest) -> (VerificationLevel, 
     (level, checked.wrong)
 }
 
-/// Asserts that there is no result, for the expected reason.
+/// Asserts that verification produced no result because it could not read the backup, for the `expected` reason.
 #[track_caller]
 fn unread(reading: &Reading, expected: &str) {
     assert!(reading.checked.is_empty(), "{reading:?}");
@@ -199,7 +199,7 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     assert!(!copied.await.unwrap());
     let name = pack.file_name().unwrap().to_str().unwrap();
     assert!(store.doubted_packs().await.unwrap().contains(name));
-    // A doubted pack is read again although its chunks were verified.
+    // A pack that was reported as corrupt is read again, although its chunks were verified earlier.
     let (level, wrong) = found(&bench, &manifest).await;
     assert!(level == VerificationLevel::L0 && wrong.unwrap().contains(name));
     fs::write(&pack, intact).unwrap();

@@ -1,5 +1,5 @@
-//! Levels `l0` and `l1`: reads every file of a backup once and checks its hash, archive and
-//! configuration.
+//! Verification levels `l0` and `l1`: reads every file of a backup once, and checks its hash, its archive structure and
+//! its collection's configuration.
 //!
 //! A file is reported as corrupt only if a second read agrees and the backup still exists. A store that is being
 //! mounted briefly appears empty, and a backup that is being deleted loses its files.
@@ -18,7 +18,7 @@ use super::throttle::ReadThrottle;
 use crate::backup::check_files::{Finding, ListedFile};
 use crate::backup::{BackupStore, FileError, now};
 
-/// Allows for the clock of the task that recorded a failure, and for records having whole seconds.
+/// A margin for the clock skew of the task that recorded a failed verification, and for timestamps in whole seconds.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// The result of reading all files of a backup.
@@ -72,7 +72,7 @@ pub(crate) async fn read(
     reading
 }
 
-/// `failed` is when the file last failed a read, unless a later read succeeded.
+/// Verifies one shard file. `failed` is when the file last failed verification, or `None` if it has passed since.
 async fn read_file(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,
@@ -84,8 +84,8 @@ async fn read_file(
     let Some(failed) = failed.filter(|_| finding.1.is_none()) else {
         return Ok(finding);
     };
-    // This task may have verified the corrupt chunk before the failure, and its pack may no longer be listed as
-    // doubted. Only chunks read after the failure prove a repair.
+    // This task may have verified the corrupt chunk before the failure, and its pack may no longer be marked as
+    // suspect. Only chunks read after the failure prove that the file was repaired.
     let since = now().map_or(Duration::ZERO, |now| now.since(failed));
     let since = since.saturating_sub(CLOCK_SKEW).min(within);
     check_and_confirm(backup_store, listed, Some(since), throttle).await

@@ -28,14 +28,14 @@ use crate::store::Sum;
 /// The names of the collection and of the snapshot file in the scratch Qdrant.
 const COLLECTION: &str = "proof";
 const FILE: &str = "shard.snapshot";
-/// How long to wait for a free reader while other files are being read.
+/// How long to wait for a free reader thread while other backup files are being read.
 const READER_WAIT: Duration = Duration::from_secs(60);
 /// The timeout for creating the collection or an index.
 const APPLY_SECS: u64 = 60;
 /// How long a restored shard may take to become Active.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The restore timeout is one minute plus the file size at this rate.
+/// The timeout of a test restore is one minute plus the time to read the file at this rate.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 /// The timeout for counting points, which is slow because Qdrant collects all ids.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -177,7 +177,7 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
 }
 
 /// Downloads the file into the scratch Qdrant's snapshot folder, and returns whether it matches the manifest. Missing
-/// or corrupt data returns `false`, so that it is recorded at `l0`, where a repair can override it.
+/// or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read clears it.
 pub(in crate::backup) async fn copy(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
@@ -223,7 +223,7 @@ pub(in crate::backup) async fn copy(
 /// still running and has enough disk space.
 ///
 /// # Errors
-/// Any other failure, which is not evidence against the file.
+/// Any other failure. It does not mean that the file is corrupt.
 async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> {
     let from = Recovery {
         location: FILE.to_owned(),

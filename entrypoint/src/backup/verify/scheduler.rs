@@ -1,8 +1,8 @@
 //! The verification scheduler, which runs on the Raft leader's task. It publishes the next verification and the task
 //! that runs it in the node report, and tracks its progress.
 //!
-//! All durable state is in the store. When the leader changes, its order disappears, and the task that was running the
-//! verification cancels it.
+//! All durable state is in the store. When the leader changes, the old leader's assignment disappears, and the task
+//! that was running the verification cancels it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -35,11 +35,11 @@ use crate::runtime::status::{SharedStatus, VerificationStatus};
 /// The bounds of the interval at which a verification's progress is polled.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// An order is abandoned if its task has not started it within this time.
+/// A verification is abandoned if the assigned task has not started it within this time.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum retry delay for a test restore that disaster recovery is waiting for.
 const AWAITED_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The timeout of a verification is this plus its size at [`BYTES_PER_SECOND`].
+/// The timeout of a verification is this plus the time to read its files at [`BYTES_PER_SECOND`].
 const BASE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
@@ -149,7 +149,7 @@ impl VerificationScheduler {
             bail!("backup verification is waiting for the running backup");
         }
         if restore_request::is_running(&self.client).await? {
-            // The restore needs the memory and disk space.
+            // The manual restore needs the memory and disk space that verification would use.
             bail!("backup verification is suspended while a manual restore is running");
         }
         let listed = self.backup_store.backups().await?;
@@ -211,7 +211,7 @@ impl VerificationScheduler {
             return Ok(());
         };
         pause::ensure_none(&self.client).await?;
-        // The backup may have been deleted since, or verified on the order of a former leader.
+        // Since the catalog was loaded, the backup may have been deleted, or verified for a former leader.
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;

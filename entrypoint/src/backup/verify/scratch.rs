@@ -193,7 +193,7 @@ impl Scratch {
         self.scratch_folder.free()
     }
 
-    /// The last line of the log, formatted as a suffix for an error message.
+    /// The last line of the scratch Qdrant's log, formatted as a suffix for an error message.
     pub(crate) fn last_lines(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;

@@ -8,13 +8,13 @@ use crate::backup::worker::BackupCall;
 
 /// The read limit in bytes per second. Verification is not urgent, and all tasks share the store's throughput.
 const RATE: u64 = 32 << 20;
-/// The most unused time that a reader may catch up on in a burst.
+/// The maximum idle time that is credited to a reader, which limits how long it may exceed the rate in a burst.
 const BURST: Duration = Duration::from_millis(100);
 
 /// A rate limiter for reading backup files.
 #[derive(Debug)]
 pub(crate) struct ReadThrottle {
-    /// The running backup, if any. `None` disables throttling.
+    /// Reports the running backup, during which reads pause. If this field is `None`, throttling is disabled.
     calls: Option<channel::Receiver<Option<BackupCall>>>,
     /// When the next read is allowed.
     next: Instant,

@@ -36,7 +36,7 @@ use crate::store::Created;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(20);
 /// The reported capacity is rounded down to a multiple of this, so that small fluctuations do not change the report.
 const CAPACITY_STEP: u64 = 64 << 20;
-/// A record's file name is its time in seconds. On a name conflict, up to this many consecutive seconds are tried.
+/// A verification record is named after its time in seconds. If the name is taken, up to this many seconds are tried.
 const NAME_ATTEMPTS: u64 = 5;
 
 /// Runs the verifications assigned to this task.
@@ -46,7 +46,7 @@ pub(crate) struct Verifier {
     client: Client,
     task: TaskId,
     shared_status: channel::Sender<SharedStatus>,
-    /// The running backup, if any.
+    /// The running backup, if any. Verification reads pause while a backup runs.
     calls: channel::Receiver<Option<BackupCall>>,
     scratch_folder: ScratchFolder,
     program: Program,
@@ -117,7 +117,7 @@ impl Verifier {
         }
     }
 
-    /// Runs one verification. `withdrawn` completes when the leader withdraws the order.
+    /// Runs one verification. `withdrawn` completes when the leader withdraws the assignment.
     async fn run_order<T>(
         &self,
         order: &VerificationOrder,
@@ -151,7 +151,7 @@ impl Verifier {
         }
     }
 
-    /// Reads all files of a backup.
+    /// Verifies a backup by reading all its files (levels `l0` and `l1`).
     async fn read(&self, order: &VerificationOrder) -> Result<()> {
         let manifest = self
             .backup_store
@@ -181,7 +181,7 @@ impl Verifier {
         }
     }
 
-    /// Restores one file of a backup.
+    /// Test-restores one shard file of a backup into the scratch Qdrant (level `l2`).
     async fn restore(&self, order: &VerificationOrder, scratch: &Scratch) -> Result<()> {
         let manifest = self
             .backup_store

@@ -21,7 +21,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A shorter backoff limit for `DEPLOYMENT_BLOCKED`: protection becomes available as soon as another task stops, and
 /// our replicas stay unprotected until the next retry.
 const MAX_BACKOFF_WHILE_BLOCKED: Duration = Duration::from_secs(5);
-/// The number of consecutive failures at which the failure is considered persistent.
+/// The number of consecutive failed protection requests after which the failure is considered persistent.
 const FAILURE_THRESHOLD: u32 = 3;
 /// Protection is treated as expired this long before it really expires, because an action that relies on it may still
 /// be in flight.
@@ -37,9 +37,9 @@ pub(crate) struct ProtectionKeeper {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProtectionState {
-    /// The time until which confirmed protection is guaranteed to last.
+    /// The time until which the task protection that ECS has confirmed is guaranteed to last.
     until: Option<Instant>,
-    /// The number of consecutive failed requests.
+    /// The number of consecutive failed task protection requests.
     refusals: u32,
     /// How many of the latest failures in a row were `DEPLOYMENT_BLOCKED`.
     blocked: u32,
@@ -130,7 +130,7 @@ impl ProtectionKeeper {
 struct Worker<E> {
     endpoint: E,
     minutes: u32,
-    /// `minutes` as a `Duration`.
+    /// The duration of protection that each request asks for: `minutes` as a `Duration`.
     length: Duration,
     /// The time of the last protection request that ECS may have applied, including one that got no response.
     asked: Option<Instant>,

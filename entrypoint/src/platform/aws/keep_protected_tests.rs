@@ -143,7 +143,7 @@ async fn three_consecutive_blocked_responses_mean_blocked() {
     ];
     let (keeper, _) = keep(twice);
     keeper.set_desired(PROTECT);
-    // Blocked twice, then a timeout that resets the count, then blocked on every attempt.
+    // ECS returns DEPLOYMENT_BLOCKED twice, then a timeout resets the count, then every attempt is blocked.
     sleep(Duration::from_secs(2 + 4 + 1)).await;
     assert_eq!(keeper.protection(), Protection::Refused);
     sleep(BACKOFF * 4).await;

@@ -18,7 +18,7 @@ use crate::log::chain;
 /// The request timeout. It is short because the agent forwards the call to the ECS API, which may be throttled or
 /// unreachable.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// Far above the size of any real response.
+/// The size limit for a response from the ECS agent, far above any real response.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// The failure reason that ECS returns when protected tasks are blocking a deployment.
 const BLOCKED: &str = "DEPLOYMENT_BLOCKED";
@@ -67,7 +67,7 @@ struct Answer {
 #[serde(rename_all = "PascalCase")]
 struct Confirmed {
     protection_enabled: bool,
-    /// Absent when protection is off.
+    /// When task protection expires. Absent if protection is off.
     expiration_date: Option<jiff::Timestamp>,
 }
 

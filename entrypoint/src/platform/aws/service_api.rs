@@ -44,7 +44,7 @@ pub(crate) struct Api {
     cluster: String,
     service: String,
     task: String,
-    /// The ID of the deployment that launched this task. Set once known, or to `None` if the call is denied.
+    /// The ID of the deployment that launched this task. Set once known, or to `None` if `DescribeTasks` is denied.
     deployment: Arc<OnceLock<Option<String>>>,
 }
 
@@ -194,7 +194,8 @@ impl Api {
         read(status, &text, &self.service, self.own_deployment().await)
     }
 
-    /// The ID of this task's deployment. A failure is not fatal: until a retry succeeds, only revisions are compared.
+    /// The ID of this task's ECS deployment. A failed lookup is not fatal: until a retry succeeds, this task is
+    /// compared with the service's primary deployment by task definition revision only.
     async fn own_deployment(&self) -> Option<String> {
         if self.deployment.get().is_none() {
             match self.describe_own_task().await {

@@ -74,7 +74,7 @@ async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api
 
 #[tokio::test]
 async fn this_tasks_deployment_is_looked_up_only_once() {
-    // The same body serves as the response to both calls.
+    // The same body serves as the response to both `DescribeTasks` and `DescribeServices`.
     let body = r#"{"tasks":[{"startedBy":"ecs-svc/1"}],"services":[{"serviceName":"vectors","status":"ACTIVE",
         "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
     let (api, seen) = api(200, body, (200, KEYS)).await;
@@ -362,6 +362,6 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
     assert!(!full(117, (6, 0), (1, 0)));
     // The primary deployment has all its tasks.
     assert!(!full(100, (0, 0), (6, 0)));
-    // The response lacks the counts.
+    // The response has no running and pending task counts.
     assert!(!read(200, SERVICE, "vectors", None).unwrap().full);
 }

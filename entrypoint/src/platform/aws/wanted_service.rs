@@ -30,7 +30,7 @@ impl Describes for Api {
     }
 }
 
-/// The reconcile loop's handle to the background poller.
+/// The reconcile loop's handle to the background task that polls ECS for the service's desired state.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     leads: watch::Sender<bool>,
@@ -41,7 +41,7 @@ pub(crate) struct Wanted {
 
 #[derive(Clone, Debug)]
 struct CachedResponse {
-    /// `Err` holds only the desired count, when the desired revision cannot be determined.
+    /// The service's desired state. `Err` holds only the desired task count, if the desired revision is unknown.
     wanted: Result<WantedService, u32>,
     at: Instant,
     /// The poll interval in effect when this response was fetched.

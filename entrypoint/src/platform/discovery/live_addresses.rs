@@ -14,7 +14,7 @@ type Members = BTreeMap<TaskId, MemberRecord>;
 
 #[derive(Debug)]
 pub(crate) struct LiveAddresses {
-    /// How long a sign of life confirms an address.
+    /// How long an address stays confirmed after a task was last seen alive at it.
     ttl: Duration,
     last_read: Option<(Instant, Members)>,
     last_alive: BTreeMap<IpAddr, Instant>,
@@ -29,7 +29,7 @@ impl LiveAddresses {
         }
     }
 
-    /// Confirms the addresses of the records that were written since the previous read.
+    /// Confirms the addresses of the tasks whose heartbeat records have changed since the previous read of the store.
     pub(crate) fn observe_heartbeats(&mut self, members: &Members, now: Instant) {
         let Some((read_at, previous)) = self.last_read.replace((now, members.clone())) else {
             return;
@@ -37,12 +37,13 @@ impl LiveAddresses {
         for (task, member) in members {
             let written = match previous.get(task) {
                 Some(earlier) => earlier != member,
-                // Confirm a new empty task immediately: probing it without the key would return 401 and restart the
-                // loss timeout. Records in other states may appear only because the store is still being copied.
+                // Confirm a new task with an empty disk immediately: probing it without the API key would return 401
+                // and restart the loss timeout. A new record in any other state may appear only because the store is
+                // still being copied.
                 None => member.state == NodeState::Empty,
             };
             if written {
-                // The write may be as old as the previous read.
+                // The heartbeat may have been written just after the previous read, so use the time of that read.
                 self.confirm(member.address, read_at);
             }
         }

@@ -168,9 +168,9 @@ impl Prober {
         let connections = Connections {
             connect: timeout,
             idle: KEEP_IDLE,
-            // Keep one connection per peer, because connecting is most of the cost of an iteration. This is safe:
-            // only a live process can respond, and a connection that broke in the meantime counts as alive for one
-            // iteration, never as absent.
+            // Keep one idle connection per peer, because connecting is most of the cost of a reconcile iteration. This
+            // is safe: only a live process can respond, and if the connection has broken in the meantime, the peer
+            // counts as alive for one iteration, never as absent.
             spare: 1,
             http2: false,
         };
@@ -274,7 +274,8 @@ impl Prober {
         let status = answer.code();
         match status {
             200 => {}
-            // Not 400, 408, 429 or 5xx: a task, or a proxy in front of it, can return those.
+            // These statuses prove that the server is not an entrypoint. 400, 408, 429 and 5xx do not, because a task,
+            // or a proxy in front of it, can return those.
             300..=399 | 404 | 405 | 410 if trust == Trust::RecordOnly => {
                 return ReportOutcome::ForeignStatus;
             }

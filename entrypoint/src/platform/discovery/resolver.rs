@@ -22,8 +22,8 @@ use crate::config::{Config, DnsType};
 /// SRV targets resolved at the same time.
 const CONCURRENT_TARGETS: usize = 16;
 
-/// Retries after a failed attempt, all within the same timeout. They cover a transient SERVFAIL; the library already
-/// resends lost UDP packets within one attempt.
+/// The number of retries of a failed DNS query, all within the same timeout. They cover a transient SERVFAIL; the
+/// resolver library already resends lost UDP packets within one attempt.
 const RETRIES: usize = 1;
 
 /// Domains that the library resolves locally without querying a server (RFC 6761, RFC 7686). They are rejected, because

@@ -1,5 +1,5 @@
-//! Tracks tasks that requested a node report while waiting for admission. This wakes the controller's task immediately
-//! and lets it find new tasks without DNS or the store.
+//! Tracks tasks that requested a node report while waiting for admission. Such a request wakes the controller's
+//! reconcile loop immediately, and lets it find new tasks without DNS or the store.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ impl WaitingTasks {
         }
     }
 
-    /// The addresses of the tasks that asked within the TTL.
+    /// The addresses of the tasks that asked for admission within the last [`TTL`].
     pub(crate) fn waiting(&self) -> Vec<IpAddr> {
         let now = Instant::now();
         let last_seen = self.last_seen();

@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A guard for the lock, which is released on drop or when the process exits.
 #[derive(Debug)]
 pub(crate) struct Held {
-    /// `None` if the file system does not support locks.
+    /// The locked file, or `None` if the file system does not support locks.
     _lock: Option<File>,
 }
 
@@ -40,7 +40,8 @@ pub(super) async fn hold(
         let mut lock = options.open(&path).at("open", &path)?;
         match lock.try_lock() {
             Ok(()) => {
-                // The ID is only informational. Qdrant must start even on a full disk, so that users can free space.
+                // The task ID in the lock file is only informational, so a failed write is not fatal. Qdrant must
+                // start even on a full disk, so that users can free space.
                 let named = lock
                     .set_len(0)
                     .and_then(|()| lock.write_all(task.as_bytes()));

@@ -22,7 +22,7 @@ const TERM: &str = "/state/hard_state/term";
 /// The fields of the Raft state that the entrypoint uses.
 #[derive(Clone, Debug)]
 pub(super) struct Raft {
-    /// Zero until the peer has joined a cluster.
+    /// The Raft term, which is zero until the peer has joined a cluster.
     pub(super) term: u64,
     /// The index of the last entry known to be committed.
     pub(super) commit: u64,

@@ -13,10 +13,10 @@ use crate::platform::identity::metadata::{
 };
 use crate::platform::identity::{Identity, IdentityError};
 
-/// A task has at most ten containers, each described in a few kilobytes.
+/// The size limit for a metadata response. A task has at most ten containers, each described in a few kilobytes.
 const MAX_RESPONSE_BYTES: usize = 512 * 1024;
 
-/// Short, because the endpoint is on the same machine.
+/// The timeout for one request. It is short, because the metadata endpoint is on the same machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before the first retry. It doubles with each further retry.

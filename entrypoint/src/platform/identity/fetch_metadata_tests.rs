@@ -101,7 +101,7 @@ async fn a_timeout_reports_the_last_error() {
 
 #[tokio::test]
 async fn a_non_local_address_is_rejected() {
-    // TEST-NET-1: no machine has it.
+    // 192.0.2.1 is reserved for documentation (TEST-NET-1), so it is never a local address.
     let (uri, _) = endpoint(vec![good("192.0.2.1")], json!({})).await;
     let line = ask_at(&uri, SHORT).await.unwrap_err().to_string();
     assert!(
@@ -148,7 +148,7 @@ async fn an_unresponsive_endpoint_fails_at_the_deadline() {
     let line = ask_at(&format!("http://{address}/v4/id"), SHORT).await;
     let line = line.unwrap_err().to_string();
     assert!(line.contains("the request failed (timed out)"), "{line}");
-    // Bound and not listening: a released port could go to another test.
+    // Keep the port bound without listening, because another test could take a released port.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = closed.local_addr().unwrap();

@@ -8,7 +8,7 @@ use crate::config::Name;
 /// One address of one network interface that is up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Interface {
-    /// Name, such as `eth0`.
+    /// The interface name, such as `eth0`.
     pub name: String,
     pub address: IpAddr,
     pub netmask: Option<IpAddr>,

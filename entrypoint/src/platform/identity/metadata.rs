@@ -34,7 +34,7 @@ pub(crate) struct TaskMetadata {
 /// One container of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ContainerMetadata {
-    /// Unique within the task.
+    /// The container's ID, which is unique within the task.
     pub docker_id: Option<String>,
     /// Whether the container comes from the task definition (`Type` is `NORMAL`) rather than being added by ECS.
     pub normal: bool,

@@ -376,7 +376,7 @@ fn a_task_is_as_old_as_its_container() {
     assert_eq!(of(&|_| ()), pulled);
     assert_eq!(
         of(&|task| {
-            // The supervisor's creation time must be ignored.
+            // The first container is the EFS supervisor that ECS adds. Its creation time must be ignored.
             task["Containers"][0]["CreatedAt"] = json!("2026-01-02T03:00:00Z");
             task["Containers"][1]["CreatedAt"] = json!("2026-01-02T03:05:00.25Z");
         }),

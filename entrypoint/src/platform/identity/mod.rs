@@ -44,11 +44,11 @@ pub(crate) struct Identity {
     pub task_arn: Option<String>,
     /// ARN (on Fargate) or name of the ECS cluster; `None` outside ECS.
     pub cluster: Option<String>,
-    /// Where the address comes from.
+    /// How `address` was determined.
     pub source: IdentitySource,
 }
 
-/// Where the address comes from.
+/// How this task's IP address was determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IdentitySource {
     /// ECS task metadata.

@@ -26,7 +26,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// The value for metric labels.
+    /// The name of this directory's role, for use as a metric label value.
     pub fn name(self) -> &'static str {
         match self {
             Self::Storage => "storage",

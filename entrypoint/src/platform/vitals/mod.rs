@@ -86,7 +86,7 @@ impl Sampler {
         }
     }
 
-    /// The current values and the alarms that they raise. `pid` is Qdrant's.
+    /// Samples the current resource usage, and returns it with the alarms that it raises. `pid` is Qdrant's process ID.
     pub(crate) async fn sample(&mut self, pid: Option<u64>) -> (Vitals, Vec<Raised>) {
         let vitals = Vitals {
             memory: self.cgroup.memory(),
@@ -166,7 +166,7 @@ impl Sampler {
     }
 }
 
-/// Anonymous memory relative to the limit. Only this can cause an OOM kill, because the page cache is reclaimable.
+/// Anonymous memory relative to the limit. Only anonymous memory causes OOM kills: the page cache is reclaimable.
 fn unreclaimable(memory: &Memory) -> Option<Level> {
     Some(Level {
         used: memory.anonymous?,

@@ -42,7 +42,7 @@ impl Process {
     }
 }
 
-/// The memory mappings of a process, and `vm.max_map_count`, which Fargate fixes at 65,530.
+/// A process's number of memory mappings, relative to `vm.max_map_count`, which Fargate fixes at 65,530.
 pub(crate) fn mappings(pid: u64) -> Option<Level> {
     let maps = BufReader::new(fs::File::open(format!("/proc/{pid}/maps")).ok()?);
     let mut lines = maps.split(b'\n');

@@ -145,7 +145,7 @@ struct Writer {
     place: String,
     dir: File,
     name: String,
-    /// `None` after an error and after finishing.
+    /// The open temporary file. `None` after an error and after finishing.
     file: Option<File>,
     sum: Sum,
     /// The offset up to which the kernel has been asked to flush.
@@ -226,7 +226,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         // Close before unlinking: NFS renames a file that is unlinked while open to `.nfsXXXX` and may leave it behind.
         self.file = None;
-        // If this fails, the file is cleaned up later as a leftover. After `finish` succeeds, the name is already gone.
+        // If the unlink fails, a later cleanup removes the file. After `finish` succeeds, the name is already gone.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
     }
 }
@@ -245,7 +245,7 @@ fn publish_outcome(
     }
 }
 
-/// Evicts `file` from the page cache first, so that the data is read from the server.
+/// Creates a blob reader. Evicts `file` from the page cache first, so that the data is read from the file server.
 pub(super) fn reader(file: File, place: String, size: u64) -> Box<dyn BlobReader> {
     drop_page_cache(&file, 0, 0);
     Box::new(Reader {

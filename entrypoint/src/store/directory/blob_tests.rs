@@ -139,7 +139,7 @@ fn only_old_leftovers_that_match_our_naming_are_removed() {
     // A file that was modified after it was listed still has an active writer.
     leave(&old, Duration::ZERO);
     assert!(!store.remove_leftover(&left[1], HOUR).unwrap());
-    // A name that is not a partial file's is never removed.
+    // A file whose name does not follow the naming scheme for partial files is never removed.
     let made_up = Leftover {
         name: "a".into(),
         ..left[0].clone()
@@ -285,7 +285,7 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
     };
     let (ours, theirs) = (file("ours"), file("theirs"));
     let failed = |errno| Err(link_error(Op::Publish, "/p", errno));
-    // The inode at the key decides who won, whether link(2) reported success or failure.
+    // The inode stored under the key shows whose write succeeded, whether link(2) reported success or failure.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {
         publish_outcome("/p", &ours, linked, Ok(Some(ours))).unwrap();
     }

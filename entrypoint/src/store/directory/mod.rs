@@ -265,7 +265,7 @@ impl Store for DirectoryStore {
                     key,
                     size: blob::size_of(&found.stat),
                 }),
-                // Paths deeper than the key depth limit cannot be ours.
+                // Skip paths that are deeper than a key can be: the entrypoint cannot have written them.
                 Err(_) => ControlFlow::Continue(()),
             }
         })

@@ -7,7 +7,7 @@ use super::temporary::{FILE_MODE, Temporary};
 use super::{DirectoryStore, walk};
 use crate::store::{Op, Prefix, StoreError};
 
-/// The leading dot ensures that the name is not a valid key.
+/// The name of the placeholder file that reserves space. The leading dot ensures that it is not a valid key.
 const NAME: &str = ".reserve";
 const BYTES: usize = 4 << 20;
 

@@ -87,7 +87,7 @@ pub(super) fn make(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreEr
             Some(next) => next,
             None => {
                 match mkdirat(&dir, segment, Mode::from_bits_truncate(DIRECTORY_MODE)) {
-                    // If another task created it first, still sync below, because we depend on it being durable.
+                    // If another task created the directory first, still sync below, because it must be durable.
                     Ok(()) | Err(Errno::EEXIST) => {}
                     Err(errno) => return Err(fail(&path, errno.into())),
                 }
@@ -157,7 +157,7 @@ pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError>
         };
         let path = root.join(prefix.as_str());
         for (name, kind) in entries(dir, &path, Op::List)? {
-            // Paths deeper than the key depth limit cannot be ours.
+            // Skip paths that are deeper than a key can be: the entrypoint cannot have written them.
             let Ok(key) = prefix.join(&name) else {
                 continue;
             };
@@ -278,7 +278,7 @@ pub(super) enum Kind {
     Other,
 }
 
-/// Lists the directory entries whose names are valid key segments. All other entries are not ours.
+/// Lists the directory entries whose names are valid key segments. Other entries are not part of the store's data.
 pub(super) fn entries(dir: File, path: &Path, op: Op) -> Result<Vec<(String, Kind)>, StoreError> {
     entries_where(dir, path, op, MAX_ENTRIES, is_segment)
 }

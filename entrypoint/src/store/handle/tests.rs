@@ -150,7 +150,7 @@ async fn a_hung_read_times_out_and_later_reads_recover() {
     }
     assert_eq!(store.most_inside(), 1);
     assert_eq!(handle.stuck().len(), 1);
-    // Writes have their own thread.
+    // Writes have their own thread, so the hung read does not block them.
     let put = handle.put(&key("a"), b"1".to_vec()).await;
     written(match put {
         Ok(Write::Pending(slow)) => slow.wait(LONG).await,
@@ -280,7 +280,7 @@ async fn dropping_the_future_does_not_cancel_the_write() {
     assert!(dropped.is_err(), "{dropped:?}");
     gate.wait_for_arrival();
     gate.open();
-    // The next write waits for the dropped one and is applied after it.
+    // The next write waits for the write whose future was dropped, and is applied after it.
     written(handle.put(&key, b"2".to_vec()).await);
     assert_eq!(read_with_retry(&handle, &key).await, Some(b"2".to_vec()));
     assert_eq!(store.most_inside(), 1);

@@ -1,7 +1,7 @@
 //! Blobs in the S3 store, written as multipart uploads.
 //!
-//! Each writer puts a unique token in the object's metadata and reads it back to learn whether its upload won. This
-//! stays correct when responses are lost or requests are retried.
+//! Each writer puts a unique token in the object's metadata and reads it back to learn whether the object is its own
+//! upload. This stays correct when responses are lost or requests are retried.
 //!
 //! This client cannot list the incomplete uploads of killed writers, and they are billed until removed. The bucket
 //! therefore needs an `AbortIncompleteMultipartUpload` lifecycle rule.
@@ -187,7 +187,7 @@ impl Upload {
                 .map(drop)
                 .map_err(|e| translate(OP, self.place.clone(), e));
         };
-        // Check first, for S3-compatible servers that ignore the If-None-Match header that our HTTP layer adds.
+        // Check that the key is unused, because some S3-compatible servers ignore our If-None-Match header.
         if self
             .store
             .network
@@ -209,7 +209,7 @@ impl Upload {
 impl BlobWriter for Upload {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.usable(Op::Write)?;
-        // Stays set if `fill` fails, so that the writer cannot be used again.
+        // `broken` stays set if `fill` fails, so that the writer cannot be used again.
         self.broken = true;
         self.fill(bytes)?;
         self.sum.add(bytes);

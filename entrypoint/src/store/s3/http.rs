@@ -79,7 +79,7 @@ impl Network {
             call.await;
             drop(running);
         });
-        // Nothing is sent: it returns when the sender is dropped.
+        // Nothing is ever sent: `recv` returns when the spawned task finishes and drops the sender.
         let _ = ended.recv();
     }
 }

@@ -44,7 +44,7 @@ const TRIES: u32 = 4;
 /// The maximum number of objects scanned by one listing of records, including unrelated objects.
 const MAX_OBJECTS: usize = 4 * MAX_LISTED;
 
-/// Uploading a part and completing an upload are single requests, and S3 can take minutes for the latter.
+/// How long a blob transfer may stall. It is long, because S3 can take minutes to complete a multipart upload.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The prefix of the temporary objects that test the server's support for conditional writes.
@@ -140,7 +140,7 @@ impl S3Store {
         }
         // Report a missing delete permission now, before much data has accumulated.
         removed.map_err(|e| translate(Op::Remove, place.clone(), e))?;
-        // A concurrent check may have set it already, which is fine.
+        // A concurrent check may have set `exclusive` already, which is fine.
         let _ = self.exclusive.set(());
         Ok(())
     }
@@ -153,7 +153,7 @@ impl S3Store {
         format!("s3://{}/{}", self.bucket, self.path(below))
     }
 
-    /// The key of an object relative to the root, or `None` if the object is not ours.
+    /// The key of an S3 object relative to the store root, or `None` if the object's name is not a valid key there.
     fn key_of(&self, object: &ObjectMeta) -> Option<Key> {
         let path = object.location.as_ref();
         let below = match self.root.as_str() {

@@ -104,7 +104,7 @@ fn completing_an_upload_is_conditional() {
     );
 }
 
-/// Such a server would let two tasks win the same claim and bootstrap separate clusters.
+/// A server that ignores `If-None-Match` would let two tasks win the same claim and bootstrap separate clusters.
 #[test]
 fn a_server_that_ignores_conditions_gets_no_records() {
     let Some(moto) = moto() else { return };

@@ -362,7 +362,7 @@ impl Store for FaultyStore {
 
 struct FaultyReader {
     size: u64,
-    /// `None` after a failed read.
+    /// The wrapped reader, or `None` after a failed read.
     real: Option<Box<dyn BlobReader>>,
     key: Key,
     store: FaultyStore,
@@ -396,7 +396,7 @@ impl BlobReader for FaultyReader {
 }
 
 struct FaultyWriter {
-    /// `None` after a failed write.
+    /// The wrapped writer, or `None` after a failed write.
     real: Option<Box<dyn BlobWriter>>,
     key: Key,
     store: FaultyStore,

@@ -141,7 +141,7 @@ fn stored_snapshot_has_segments_as_nested_archives() {
             .unwrap();
         parts.clocks().wal().state().config().bytes()
     };
-    // Qdrant writes no end blocks in a nested archive, but two complete ones are accepted too.
+    // Qdrant writes no end blocks in a nested archive, but a nested archive with both end blocks is accepted too.
     assert_eq!(verify(outer(inner(1024)).as_slice()).unwrap().segments, 1);
     assert_eq!(verify(outer(inner(0)).as_slice()).unwrap().segments, 1);
     for end in [512, 1025, 1536 - 6, 1536] {
