@@ -292,7 +292,7 @@ fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
     minority.report_from(3, |_| ());
     assert_eq!(minority.decide(), HandOverDecision::Wait);
 
-    // The followers' reports are older than our join.
+    // The leader still lists this peer, so the followers' reports may predate its join.
     let mut listed_by_leader = removed();
     listed_by_leader.report_from(4, |report| report.leads = true);
     assert_eq!(listed_by_leader.decide(), HandOverDecision::Wait);
@@ -367,7 +367,7 @@ fn waits_for_an_election_but_not_for_a_lost_quorum() {
         scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NoConsensus)
     );
-    // An election that finishes in time resets the timer.
+    // An election that finishes in time resets the timer for lost consensus.
     let mut scene = Scene::new();
     for _ in 0..3 {
         scene.qdrant(|qdrant| qdrant.commits = Some(false));
@@ -403,7 +403,7 @@ fn the_last_remaining_peer_does_not_count_as_removed() {
         scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::Alone)
     );
-    // Finally the peer has removed itself too.
+    // Finally this peer has removed itself from Raft too.
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
     assert_eq!(scene.decide(), HandOverDecision::Done { quiet: true });
 }
@@ -634,7 +634,7 @@ fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
         qdrant.consensus_stopped = true;
     });
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
-    // The same holds once no other task is reachable.
+    // The task still knows that it was removed once no other task is reachable.
     knows.seen.peers.clear();
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
 }
@@ -672,7 +672,7 @@ fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     }
     assert_eq!(scene.together(&mut together), Last::GoesOn(PeerId(3)));
     scene.qdrant(|qdrant| qdrant.leads = true);
-    // The member only received its stop signal later.
+    // If the ready member merely gets its stop signal later, the final backup is made after all.
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
         assert_eq!(
@@ -707,7 +707,7 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
         assert_eq!(scene.together(&mut together), waits);
     }
     assert_eq!(scene.together(&mut together), Last::Left(PeerId(1)));
-    // Two other peers may have committed changes without this one.
+    // In a cluster of three, the two other peers may have committed changes without this peer.
     let mut three = left(1..=3);
     three.seen.peers.remove(&address(2));
     let mut together = SharedShutdown::default();
@@ -742,7 +742,7 @@ fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
-    // A response resets the timer.
+    // A response from the unreachable peer restarts the wait for it.
     shut().together(&mut together);
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);

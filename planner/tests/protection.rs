@@ -127,7 +127,7 @@ fn leaving(task: &str, peer: u64, released: bool) -> Option<ControllerOrders> {
 #[test]
 fn a_peer_is_protected_and_an_empty_task_is_not() {
     assert_eq!(ask(&seen(None, false)), EMPTY);
-    // A claim or join that has not yet made the task a member.
+    // A task is not protected while its claim or join has not yet made it a peer.
     assert_eq!(ask(&seen(Some(Stage::Founding), false)), EMPTY);
     assert_eq!(ask(&seen(Some(Stage::Joining), false)), EMPTY);
     assert_eq!(ask(&seen(Some(Stage::Joining), true)), PEER);

@@ -142,7 +142,7 @@ fn every_rule_is_needed() {
     }
 }
 
-/// Otherwise a sender with a stale view could get a healthy replica marked Dead, without any real fault.
+/// If a fence rejection counted as a failure, a sender with a stale view could get a healthy replica marked Dead.
 #[test]
 fn a_refusal_is_not_treated_as_a_failure() {
     let rule = Rule::RefusalIsNoFailure;

@@ -46,7 +46,7 @@ impl Client {
         struct Existence {
             exists: bool,
         }
-        // A Qdrant with the patch `hidden-canary` does not list them.
+        // A Qdrant with the patch `hidden-canary` does not list canaries, so each unlisted one is queried by name.
         let listed = self.all_collections().await?;
         let mut existing = Vec::new();
         for name in self.valid_canary_names().await? {

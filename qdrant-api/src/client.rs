@@ -16,8 +16,8 @@ use crate::{ApiKey, BaseUrl, Error};
 /// The maximum size of a buffered response body, in bytes.
 const BODY_LIMIT: usize = 8 * 1024 * 1024;
 
-/// How long an unused connection is kept. Qdrant's server closes them after 5 s (the default of
-/// actix-web); staying below keeps requests off connections that are about to be closed.
+/// How long an idle connection is kept. Qdrant closes idle connections after 5 s (the default of actix-web), so a
+/// shorter time keeps requests off connections that are about to be closed.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
 /// A client for one Qdrant node.

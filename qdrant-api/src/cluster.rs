@@ -35,8 +35,8 @@ pub struct ClusterInfo {
     pub raft: RaftInfo,
     /// Whether the node's consensus thread is running.
     pub consensus_thread: ConsensusThread,
-    /// Failed sends since the last success, by peer URI. Entries of removed peers are never cleared. Mostly empty on a
-    /// follower, which sends only to the leader.
+    /// Failures to send Raft messages since the last success, by peer URI. Entries of removed peers are never cleared.
+    /// Mostly empty on a follower, which sends only to the leader.
     pub message_send_failures: BTreeMap<String, SendFailures>,
 }
 
@@ -47,7 +47,7 @@ pub struct RaftInfo {
     pub term: u64,
     /// The index of the last committed entry this node knows of.
     pub commit: u64,
-    /// Entries that are committed but not yet applied here.
+    /// The number of Raft entries that are committed but not yet applied on this node.
     pub pending_operations: u64,
     /// The leader according to this node; `None` if it knows of none (Qdrant reports null or 0).
     #[serde(default, deserialize_with = "leader")]
@@ -261,7 +261,7 @@ impl TryFrom<Raw> for Cluster {
     }
 }
 
-/// Qdrant reports null before consensus has started, and 0 if no leader is known.
+/// Parses the leader's peer id. Qdrant reports null before consensus has started, and 0 if no leader is known.
 fn leader<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Ok(Option::<u64>::deserialize(deserializer)?.filter(|leader| *leader != 0))
 }

@@ -61,7 +61,7 @@ pub struct RemoteShard {
     pub state: ReplicaState,
 }
 
-/// A replica on any peer, including this one.
+/// The location and state of one replica, whichever peer holds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replica<'a> {
     /// The shard that this is a replica of.
@@ -94,12 +94,11 @@ pub struct ShardTransfer {
     pub comment: Option<String>,
 }
 
-/// A replica's state in Raft. A dead node's replicas stay `Active` until a write
-/// to them fails.
+/// A replica's state in Raft. A dead node's replicas stay `Active` until a write to them fails.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum ReplicaState {
-    /// Complete and in use.
+    /// The replica is complete and serves requests.
     Active,
     /// A write to the replica failed.
     Dead,
@@ -109,7 +108,7 @@ pub enum ReplicaState {
     Initializing,
     /// Accepts writes but serves no reads.
     Listener,
-    /// Used by Qdrant 1.7 and 1.8 only.
+    /// A snapshot transfer's target, in Qdrant 1.7 and 1.8 only.
     PartialSnapshot,
     /// Being recovered from another node.
     Recovery,
@@ -152,13 +151,13 @@ pub struct CollectionParams {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum CollectionStatus {
-    /// Ready.
+    /// The collection is ready.
     Green,
-    /// Ready, being optimized.
+    /// The collection is ready, and is being optimized.
     Yellow,
-    /// Ready, waiting to be optimized.
+    /// The collection is ready, and has pending optimizations.
     Grey,
-    /// Some operations failed.
+    /// Some operations on the collection have failed.
     Red,
     /// A status that this client does not recognize.
     Unknown(String),

@@ -168,7 +168,7 @@ struct RawDescription {
 
 #[derive(Deserialize)]
 struct Keys {
-    /// Omitted with automatic sharding.
+    /// Qdrant omits this field for a collection with automatic sharding.
     #[serde(default)]
     shard_keys: Option<Vec<Key>>,
 }

@@ -57,7 +57,7 @@ pub enum ErrorKind {
     Malformed {
         /// The HTTP status code.
         code: u16,
-        /// The start of the body.
+        /// The start of the response body.
         start: String,
         /// The parse error.
         #[source]
@@ -77,7 +77,7 @@ pub enum ErrorKind {
     TooLarge {
         /// The HTTP status code.
         code: u16,
-        /// The limit in bytes.
+        /// The client's size limit for a response body, in bytes.
         limit: usize,
     },
     /// The connection failed or timed out while the body was being read.
@@ -203,7 +203,7 @@ impl fmt::Display for Error {
 }
 
 impl StdError for Error {
-    /// Skips the kind, which is already part of `Display`, and returns its source.
+    /// Returns the source of the [`ErrorKind`], because the kind itself is already part of `Display`.
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         self.kind.source()
     }

@@ -17,8 +17,8 @@ use crate::{Client, Error, Recreation};
 /// The properties that identify a collection apart from its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CollectionIdentity {
-    /// Generated when the collection is created, and the same on every node. `None` for collections created before
-    /// Qdrant 1.13.
+    /// The UUID that Qdrant generates when it creates the collection; the same on every node. `None` for collections
+    /// created before Qdrant 1.13.
     pub uuid: Option<String>,
     /// The collection's metadata.
     pub metadata: BTreeMap<String, Value>,

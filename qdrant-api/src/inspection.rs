@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// A short timeout, because one replica that is being loaded blocks the whole response.
+/// The timeout of a telemetry request. It is short, because one loading replica blocks the whole response.
 const WAIT_SECS: u64 = 2;
 /// The variant name that Qdrant reports for a replica that it could not load.
 const PLACEHOLDER: &str = "dummy shard";
@@ -117,7 +117,7 @@ impl Client {
 
     async fn own_telemetry(&self, level: u8) -> Result<Telemetry, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", level);
-        // Without this, Qdrant keeps working for a minute after the client times out, blocking all other telemetry.
+        // Without `timeout`, Qdrant keeps working for a minute after the client times out, blocking other telemetry.
         let request = request.query("timeout", WAIT_SECS);
         let client = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
         client.ask(request).await

@@ -53,7 +53,7 @@ pub struct Record {
 pub struct Page {
     /// The points in order of their ids.
     pub points: Vec<Record>,
-    /// Where the next page starts; `None` after the last one.
+    /// The first id of the next page; `None` after the last page.
     #[serde(default)]
     pub next_page_offset: Option<PointId>,
 }
@@ -98,7 +98,7 @@ pub struct UpdateResult {
 pub enum UpdateStatus {
     /// Written to the WAL but not applied yet. This is the status without `wait`.
     Acknowledged,
-    /// Applied.
+    /// The write has been applied.
     Completed,
     /// Written to the WAL but not applied within the timeout.
     WaitTimeout,

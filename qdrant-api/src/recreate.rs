@@ -58,13 +58,13 @@ pub enum CannotRecreate {
     /// The description has settings that this version cannot recreate.
     #[error("cannot recreate the collection: unsupported settings {}", fields.join(", "))]
     Unknown {
-        /// Paths below `config`.
+        /// The paths of the unsupported settings, relative to `config`.
         fields: Vec<String>,
     },
     /// A required setting is missing or has an unexpected type.
     #[error("cannot recreate the collection: {field} is missing or invalid in its description")]
     Unusable {
-        /// The path below `config`.
+        /// The path of the setting, relative to `config`.
         field: String,
     },
 }

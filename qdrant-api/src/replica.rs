@@ -20,7 +20,7 @@ pub struct ReplicaPage {
     pub points: Vec<WholePoint>,
     /// The first id of the next page; `None` after the last page.
     pub next_page_offset: Option<PointId>,
-    /// The size of Qdrant's response.
+    /// The size of Qdrant's response in bytes.
     pub bytes: usize,
 }
 
@@ -29,7 +29,7 @@ pub struct ReplicaPage {
 pub struct UpdateQueue {
     /// Operations that are in the write-ahead log and wait to be applied.
     pub length: u64,
-    /// Points that `prevent_unoptimized` hides.
+    /// The number of points that Qdrant's `prevent_unoptimized` setting hides until they are optimized.
     pub deferred_points: u64,
 }
 
@@ -178,7 +178,7 @@ fn stored(
     let mut present = Vec::new();
     for point in response.result {
         let id = point.id?;
-        // Fail on an id that does not match a requested one exactly: it would be written and then deleted.
+        // Fail if a returned id is not exactly a requested one: that point would be written and then deleted as absent.
         absent.swap_remove(absent.iter().position(|asked| *asked == id)?);
         present.push(messages::PointStruct {
             id: Some(id),

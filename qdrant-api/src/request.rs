@@ -10,9 +10,9 @@ use crate::error::ErrorKind;
 /// A request that is not yet bound to a node.
 pub(crate) struct Request {
     pub(crate) method: http::Method,
-    /// Percent-encoded, with its leading slash.
+    /// The percent-encoded path, with its leading slash.
     pub(crate) path: String,
-    /// Percent-encoded, empty when there is none.
+    /// The percent-encoded query string; empty if there is none.
     pub(crate) query: String,
     pub(crate) body: Option<Vec<u8>>,
     /// Added to the client's timeout for this request.

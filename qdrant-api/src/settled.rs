@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use crate::request::Request;
 use crate::{Client, CollectionParams, Error, ReplicaState};
 
-/// A short timeout, because one replica that is being loaded blocks the whole response.
+/// The timeout of the telemetry request. It is short, because one loading replica blocks the whole response.
 const WAIT_SECS: u64 = 2;
 
 /// An idle collection: it has no transfer or resharding, every shard has replicas, and all of them are Active.
@@ -64,7 +64,7 @@ impl Client {
     /// [`Error`]; also while a local replica is being loaded, or a slow metrics request is being served.
     pub async fn settled_collections(&self) -> Result<BTreeMap<String, SettledCollection>, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", 3);
-        // Without this, Qdrant keeps working for a minute after the client times out, blocking all other telemetry.
+        // Without `timeout`, Qdrant keeps working for a minute after the client times out, blocking other telemetry.
         let request = request.query("timeout", WAIT_SECS);
         let client = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
         let telemetry: Telemetry = client.ask(request).await?;

@@ -37,7 +37,7 @@ pub struct SegmentManifest {
     /// The name of the segment's directory.
     pub segment_id: String,
     segment_version: u64,
-    /// A file without its own version has the segment's version.
+    /// The version of each file by path; `None` means that the file has the segment's version.
     file_versions: BTreeMap<String, Option<u64>>,
 }
 

@@ -362,7 +362,7 @@ fn without_tls(to: &Uri) -> Result<Uri, http::Error> {
 mod tests {
     use super::*;
 
-    /// Callers retry requests that were never sent, so this must be distinguishable from a response timeout.
+    /// Callers retry only requests that were never sent, so a stalled handshake must not look like a response timeout.
     #[tokio::test]
     async fn a_stalled_tls_handshake_is_a_failure_to_connect() {
         let unresponsive = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -214,7 +214,7 @@ async fn a_collection_named_like_a_canary_is_hidden_only_if_it_is_recorded() {
         let hidden = client.canaries().await.unwrap();
         assert_eq!(hidden.len() + visible.len(), 3, "{record}");
     }
-    // If the record cannot be read, the call fails rather than guess which collections are canaries.
+    // If the list of canaries cannot be read, the call fails rather than guess which collections are canaries.
     let client = answering(&[("/collections", &all)]).await;
     assert_eq!(client.collections().await.unwrap_err().code(), Some(404));
 }

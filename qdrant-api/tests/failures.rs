@@ -222,7 +222,7 @@ async fn a_removal_may_take_its_own_timeout_on_top() {
         if !request.starts_with(b"DELETE") {
             std::future::pending::<()>().await;
         }
-        // Longer than the client's timeout, but well within the removal's.
+        // The response takes longer than the client's timeout, but less than the extended timeout of a peer removal.
         tokio::time::sleep(Duration::from_millis(600)).await;
         let body = r#"{"result":true,"status":"ok","time":0.1}"#;
         let length = body.len();

@@ -88,7 +88,7 @@ pub struct NewFile {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Hook {
-    /// Unique within the patch.
+    /// The hook's id, unique within the patch.
     pub id: String,
     /// The path of the file to edit in Qdrant's source tree.
     pub file: String,
@@ -99,7 +99,7 @@ pub struct Hook {
     /// An ast-grep pattern. Required for every action except `append`.
     #[serde(default)]
     pub find: Option<String>,
-    /// The exact number of matches required.
+    /// The exact number of times that the `find` pattern must match.
     #[serde(default = "one")]
     pub places: usize,
     /// A statement to insert before the one that contains the match.

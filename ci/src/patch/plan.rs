@@ -195,7 +195,7 @@ fn assess(
             ),
         });
     };
-    // Check this first: the hook's pattern may still match, and applying it would duplicate upstream's change.
+    // Check `upstream_has` first: the hook's pattern may still match, and applying it would duplicate upstream's fix.
     if let Some(detail) = upstream_has(hook, tree)? {
         return Ok((Verdict::AlreadyUpstream, detail, vec![]));
     }
@@ -284,7 +284,7 @@ fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     };
     let ours = match hook.action()? {
         Action::Before(own) | Action::After(own) | Action::Replace(own) => {
-            // Inserted text that is not a valid pattern, such as several statements, cannot be told from upstream's.
+            // Inserted text that is not a valid pattern, such as several statements, is mistaken for upstream's code.
             places(own.trim_end()).unwrap_or_default()
         }
         Action::Remove | Action::Append(_) => vec![],

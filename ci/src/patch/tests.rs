@@ -212,7 +212,7 @@ fn an_upstream_fix_is_detected_even_if_the_pattern_still_matches() {
 
 #[test]
 fn our_own_edits_are_not_mistaken_for_an_upstream_fix() {
-    // Code inserted by an earlier hook.
+    // Code that an earlier hook inserted must not count as upstream's fix.
     let again = AFTER
         .replace("id = \"name\"", "id = \"again\"")
         .replace("let temporary = $VALUE;", "$FILE.publish($NAME)");
@@ -220,7 +220,7 @@ fn our_own_edits_are_not_mistaken_for_an_upstream_fix() {
     let both = patches(&format!("{AFTER}{again}"));
     put(&both, &tree).unwrap();
     assert!(put(&both, &tree).unwrap().contains("nothing to do"));
-    // Code inserted by this hook, in a tree whose state file was deleted.
+    // The hook's own edit must not count as upstream's fix, even after the state file is deleted.
     fs::remove_file(folder.path().join(state::FILE)).unwrap();
     let plan = plan::plan(&patches(AFTER), &tree, Parts::All).unwrap();
     let last = plan.assessments.last().unwrap();

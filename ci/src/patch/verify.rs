@@ -114,9 +114,9 @@ fn command(test: &Test, tree: &Tree, cargo_arguments: &[String]) -> Command {
         Some(("bin", name)) => command.args(["--bin", name]),
         _ => command.arg("--lib"),
     };
-    // Otherwise the tree's build would inherit this crate's manifest directory.
+    // The build of Qdrant's source must not inherit this crate's manifest directory.
     command.env_remove("CARGO_MANIFEST_DIR");
-    // Otherwise the error message would start with a list of every compiled crate.
+    // Silence cargo, so that an error message does not start with a list of every compiled crate.
     command.env("CARGO_TERM_QUIET", "true");
     command.args(cargo_arguments).arg(&test.filter);
     command

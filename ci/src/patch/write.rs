@@ -171,7 +171,7 @@ fn remove_temporary(paths: &[PathBuf], disk: &mut dyn Disk) -> String {
 mod tests {
     use super::*;
 
-    /// Fails the operation with this sequence number, and no other.
+    /// A test disk on which only the operation with the given sequence number fails.
     struct FailsAt {
         step: usize,
         at: usize,
@@ -226,7 +226,7 @@ mod tests {
         let files: BTreeMap<String, String> = [("a", "new a"), ("b", "new b"), ("c", "new c")]
             .map(|(path, text)| (path.to_owned(), text.to_owned()))
             .into();
-        // Three writes and five renames. A failure to delete the originals afterwards causes no rollback.
+        // The steps are three writes and five renames. Failing to delete the originals afterwards causes no rollback.
         for step in 1..=8 {
             let folder = tempfile::tempdir().unwrap();
             fs::write(folder.path().join("a"), "old a").unwrap();

@@ -40,7 +40,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
         (&old.commit, commit.as_str()),
         (&old.tree, tree.as_str()),
     ] {
-        // The first occurrence is the one in the [upstream] table.
+        // Replace only the first occurrence of the value, which is in the [upstream] table of pin.toml.
         pin = pin.replacen(&format!("\"{old}\""), &format!("\"{new}\""), 1);
     }
     let dockerfile = images::with_tag(&images::read(root)?, "qdrant/qdrant", tag)?;

@@ -37,7 +37,7 @@ struct File {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// Unique across all probe files.
+    /// The probe's id, unique across all probe files.
     pub id: String,
     /// What breaks in the entrypoint if the assumption no longer holds.
     pub relied_on: String,

@@ -61,7 +61,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let patches = manifest::read_all(&root.join("patches"))?;
     let plan = plan::plan(&patches, &tree, Parts::All)?;
     let findings = probe::check_all(&probe::read_all(&root.join("patches/probes"))?, &tree)?;
-    // If this fails, the report still contains the results for hooks and probes.
+    // If the interface cannot be read, the report still contains the results for hooks and probes.
     let now = Surface::of(&tree).with_context(|| format!("read {}", options.tag));
     let (rust, git_dependencies) = match &now {
         Ok(now) => (Some(now.rust.clone()), Some(now.git_dependencies.clone())),
@@ -85,7 +85,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let json = report.json().context("write the report as JSON")?;
     fs::write(&options.json, json).with_context(|| format!("write {}", options.json.display()))?;
     match (report.passed(), report.differences) {
-        // A comparison that could not run is an error, unless a check has failed, which takes precedence.
+        // A comparison of the interfaces that could not run is an error, but a failed check takes precedence.
         (true, Err(Failure(why))) => bail!("not compared with {pinned_tag}: {why}"),
         (passed, _) => Ok(passed),
     }
@@ -268,7 +268,7 @@ mod tests {
         assert!(differences["Err"].is_string(), "{differences}");
     }
 
-    /// Reruns itself in a child process, because environment variables are shared by all test threads.
+    /// This test reruns itself in a child process, because environment variables are shared by all test threads.
     #[test]
     fn git_uses_the_given_clone_even_inside_a_git_hook() {
         const INSIDE: &str = "CI_TEST_IN_A_HOOK";

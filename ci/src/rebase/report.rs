@@ -13,7 +13,7 @@ use crate::probe::Finding;
 pub struct Report {
     /// The tag or branch that was checked.
     pub tag: String,
-    /// The pinned tag that it is compared with.
+    /// The pinned tag that the checked release is compared with.
     pub pinned: String,
     /// One result for each hook and new file.
     pub hooks: Vec<Assessment>,

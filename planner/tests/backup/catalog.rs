@@ -108,7 +108,7 @@ fn in_the_repository_a_later_read_overrules_only_missing_data() {
     for records in [
         [(L1, 1, true), (L0, 2, false)],
         [(L1, 1, true), (L0, 1, false)],
-        // The hashes were right in these, so no pack can repair them.
+        // A failed structure check or test restore is permanent: the checksums matched, so no pack was at fault.
         [(L1, 2, true), (L1, 1, false)],
         [(L1, 2, true), (L2, 1, false)],
     ] {
@@ -174,7 +174,7 @@ fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
     assert!(accepted(&ours, Some(&record), None).is_empty());
     record.finished = true;
     assert_eq!(accepted(&ours, Some(&record), None), names(&["a", "b"]));
-    // The record does not apply to another generation.
+    // The restore progress of one generation does not apply to another.
     assert!(accepted(&generation(3), Some(&record), None).is_empty());
 
     let decision = |what, generation_| RestoreDecision {

@@ -135,7 +135,7 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
     assert_eq!(chosen(&choice).as_deref(), Some(OLD));
     assert_eq!(choice.skipped.len(), 2);
     assert_eq!(unexplained_losses(&backups), names(&["b"]));
-    // The deletion is recorded.
+    // Once the newest backup records that `b` was deleted, that backup is chosen.
     let last = backups.last_mut().unwrap();
     contents(last).deleted.insert(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
@@ -217,7 +217,7 @@ fn a_corrupt_collection_does_not_roll_back_the_others() {
         (choice.backup, choice.skipped, older),
         (Some(backup_id(NEW)), vec![], [].into())
     );
-    // An unreadable backup might still have it intact.
+    // An unreadable backup might still hold an intact copy of the collection.
     backups[0].state = BackupState::Unread("it hangs".to_owned());
     let (choice, _) = choose_after_total_loss(&backups, &record);
     assert!(!choice.skipped[0].1.is_settled(), "{choice:?}");

@@ -84,7 +84,7 @@ fn changed_points_are_not_sampled() {
     let changed: &[fn(&mut SampledPoints)] = &[
         |after| after.points.retain(|point_id, _| *point_id != id(2)),
         |after| after.points.extend([(id(2), point(2, 12))]),
-        // Changed and changed back, or deleted and rewritten: only the version shows it.
+        // The point was changed and changed back, or deleted and rewritten: only its version differs.
         |after| after.points.extend([(id(2), point(1, 99))]),
         |after| after.points.get_mut(&id(2)).unwrap().version = None,
     ];
@@ -99,7 +99,7 @@ fn changed_points_are_not_sampled() {
             .map(|f| f.id.clone())
             .collect();
         assert_eq!(found, [id(1), id(3)], "also dropped from the search");
-        // The restored shard may therefore hold any value for that point, or none.
+        // The changed point is not sampled, so the restored shard may hold any value for it, or none.
         for content in [None, Some(7)] {
             let mut restored = sampled_points();
             match content {
@@ -267,7 +267,7 @@ fn only_our_own_folder_is_removed() {
         let mut seen = OURS;
         change(&mut seen);
         assert_eq!(may_remove(seen), Err(why));
-        // An empty folder is refused for the same reasons, except that it needs no marker.
+        // An empty scratch folder is kept for the same reasons, except that it needs no marker to be removed.
         seen.empty = true;
         assert_eq!(may_remove(seen).is_ok(), why == NotScratch::Unmarked);
     }

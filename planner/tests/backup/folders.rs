@@ -101,7 +101,7 @@ fn empty_folder_is_bare() {
     assert!(matches!(foreign, BackupState::Foreign(_)), "{foreign:?}");
     let unknown = without(Observed::Unknown("no answer".to_owned()));
     assert_eq!(unknown, BackupState::Unread("no answer".to_owned()));
-    // A folder with a record is never bare, whatever the listing shows.
+    // A folder with a record never counts as empty (`Bare`), whatever the listing shows.
     for state in [
         of(|folder| folder.empty = Observed::Known(true)).state,
         of(|folder| {

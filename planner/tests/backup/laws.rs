@@ -195,7 +195,7 @@ fn of<'a>(backup: &'a KnownBackup, name_: &str) -> Option<&'a BackedUpCollection
         .filter(|entry| entry.is_good())
 }
 
-/// Whether the newest backup of all collections has no record of this collection's deletion.
+/// Whether the newest backup that covers all collections has no record of this collection's deletion.
 fn lives(backups: &[KnownBackup], name_: &str) -> bool {
     let newest = backups
         .iter()
@@ -295,7 +295,7 @@ proptest! {
         }
     }
 
-    /// A backup dated far in the future takes only one place per tier and collection.
+    /// A backup dated far in the future displaces at most one other backup per retention tier and collection.
     #[test]
     fn future_date_displaces_one_backup_per_tier(
         settings in settings(), backups in stores(), ahead in 1_u64..100 * 366 * 86_400,

@@ -174,7 +174,7 @@ fn every_file_is_tested_once() {
     );
     assert_eq!(due(all[..1].to_vec(), u64::MAX, &[]), Some((0, 1)));
     assert_eq!(due(all.clone(), u64::MAX, &[]), None);
-    // A failed test restore also counts as tested.
+    // A shard whose test restore failed is not tested again.
     let failed = test(OLDER, 0, 0, Some("unknown segment"));
     assert_eq!(due(vec![failed], u64::MAX, &[]), Some((0, 1)));
     assert_eq!(due(Vec::new(), 999, &[]), None, "it fits nowhere");

@@ -56,7 +56,8 @@ fn request(collection: Option<&str>) -> RestoreRequest {
     }
 }
 
-/// Released versions refuse unknown fields: that stops them while the job runs, and must not afterwards.
+/// Released versions reject a job record with the unknown field `from`. That keeps them from running the job, but the
+/// field must be gone once the job has ended.
 #[test]
 fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();

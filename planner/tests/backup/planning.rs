@@ -143,7 +143,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
-    // The node that clients could reach last has all acknowledged writes.
+    // In a shutdown, the node that was closed to clients last is the source: it has all acknowledged writes.
     let mut shut = order();
     let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
     shut.shut = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
@@ -170,7 +170,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     let plan_ = plan_backup(&order(), &view, &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
-    // An avoided replica is still used if it is the only one.
+    // A replica on a draining task is still used as the source if it is the only one.
     let mut view = cluster();
     let shards = &mut collection(&mut view, "articles").shards;
     shards

@@ -89,7 +89,8 @@ fn part_in_another_format_is_rejected() {
     assert!(matches!(lacks, MissingReason::Stray { .. }), "{lacks:?}");
 }
 
-/// The next step, given restic snapshots of the backups in `kept`. Missing folders have been missing for two days.
+/// The next repository maintenance step, given restic snapshots of the backups in `kept`. Any missing backup folder has
+/// been missing for two days.
 fn after(backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
     after_hours(48, backups, kept)
 }

@@ -104,7 +104,7 @@ fn a_request_that_has_its_backup_never_gets_another() {
         &[("other", SLOT), ("word", "20260228T092007Z")],
     );
     assert_eq!(decide_request(&request(), &input), taken);
-    // This holds even if the request has expired or the store is unreadable.
+    // The request keeps its backup even if it has expired or the store is unreadable.
     input.now = at("2026-02-28T11:20:09Z");
     assert_eq!(decide_request(&request(), &input), taken);
     input.backups = Observed::Unknown("the volume".to_owned());
@@ -150,7 +150,7 @@ fn request_more_than_an_hour_old_or_ahead_is_dropped() {
         decision,
         RequestDecision::Dropped(RequestDropped::TooOld { age })
     );
-    // It is dropped even if other conditions would make it wait.
+    // An expired request is dropped even if other conditions would make it wait.
     let mut busy = quiet("2026-02-28T10:20:08Z");
     busy.under_way = Some((backup_id(SLOT), None));
     busy.backups = Observed::Unknown("hangs".to_owned());
@@ -182,7 +182,7 @@ fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
     let input = |now: &str| schedule::ScheduleInput {
         now: at(now),
         synchronised: Synchronised::Unknown,
-        // The manual backup is not part of this input.
+        // `taken` lists only scheduled backups, so the manual backup does not appear in it.
         taken: Observed::Known(ScheduledBackups {
             newest: Some(backup_id(SLOT)),
             ..ScheduledBackups::default()
@@ -229,7 +229,7 @@ fn requester_is_recorded_only_for_a_manual_backup() {
             read::<BackupManifest>(SLOT, "manifest.json", &of_all(&manifest)).unwrap_err();
         assert_eq!(refused.fault, RecordFault::Asked);
     }
-    // The plan of a scheduled backup omits the field.
+    // The plan of a scheduled backup omits the `asked` field.
     let value = serde_json::to_value(planned()).unwrap();
     assert!(value.get("asked").is_none());
 }

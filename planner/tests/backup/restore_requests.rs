@@ -110,7 +110,7 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     let name = format!("books-{}", sample::SLOT);
     let all = made(&replace(of(None, None)), &there);
     let books = NameChange::Replace { uuid: uuid.clone() };
-    // A missing collection needs no replacement.
+    // `films` does not exist in the cluster, so there is nothing to replace.
     let films = triple(&beside("films"), "films", NameChange::Name);
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
@@ -132,7 +132,7 @@ fn conflicts_are_rejected_with_a_reason() {
         (of(None, None), &full, "collection books already exists"),
         (of(Some("books"), None), &full, "--replace"),
         (of(Some("books"), Some("films")), &full, "another name"),
-        // A name that is an alias is taken as well.
+        // A target name that is in use as an alias is a conflict too.
         (
             of(Some("books"), Some("live")),
             &full,
@@ -241,7 +241,7 @@ fn a_backup_of_a_newer_qdrant_needs_the_flag() {
             assert_eq!(named_backup(&seen(running), backup, ask).unwrap(), backup);
         }
         for running in ["1.18.3", UNKNOWN] {
-            // The request does not fall back to an older backup either.
+            // A request without `--newer-qdrant` is rejected instead of falling back to an older backup.
             for why in [
                 newest_backup(&seen(running), ask).unwrap_err(),
                 named_backup(&seen(running), backup, ask).unwrap_err(),

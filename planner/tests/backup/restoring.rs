@@ -328,7 +328,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
 #[test]
 fn a_shard_is_restored_when_all_replicas_have_the_same_count() {
     let there = manifest();
-    // Counted as 10 before and 12 after.
+    // The shard had 10 points before its snapshot was taken, and 12 after.
     let file = &there.collections[0].files[0];
     let counts = |all: [u64; 3]| (1..).map(PeerId).zip(all).collect::<BTreeMap<_, _>>();
     for between in [10, 11, 12] {
@@ -412,7 +412,7 @@ fn a_failing_older_backup_is_abandoned_and_the_choice_is_repeated() {
     assert_eq!((record.given_up, record.older.len()), ([older].into(), 0));
 }
 
-/// Follows the steps as Qdrant does: a new key gets the numbers after the highest one in use.
+/// Replays the steps as Qdrant would: a new shard key gets the shard ids after the highest one in use.
 #[test]
 fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
     let had: BTreeMap<_, _> = (2187..=2190)

@@ -234,12 +234,12 @@ fn each_collection_keeps_its_own_history() {
     contents(&mut backups[0]).collections = seen_names(&["a", "b"]);
     standing(&mut backups[1], "b").complete = false;
     standing(&mut backups[2], "b").complete = false;
-    // No newer backup has all shards of b.
+    // The oldest backup is kept, because no newer one has all shards of collection `b`.
     assert_eq!(
         kept(&settings, &backups, false),
         ["20260228T090000Z", "20260228T093000Z"]
     );
-    // While b fails, its history does not advance, however many backups the other collections get.
+    // While backups of `b` fail, its older backups do not expire, however many the other collections get.
     let tiers = RetentionSettings {
         hourly: 2,
         ..nothing()
@@ -273,7 +273,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
         hourly: 3,
         ..nothing()
     };
-    // b is deleted after the first of four hours.
+    // Collection `b` is deleted after the first of four hours.
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 16);
     for (at, backup) in backups.iter_mut().enumerate() {
         if at < 4 {
@@ -286,7 +286,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
     }
     assert!(kept(&settings, &backups[..12], false).contains(&"20260228T004500Z".to_owned()));
     assert!(!kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
-    // Without a recorded deletion, its last backup is kept forever.
+    // Without a recorded deletion, the last backup of `b` is kept forever.
     for backup in &mut backups {
         contents(backup).deleted.clear();
     }
@@ -295,7 +295,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
 
 #[test]
 fn the_backups_of_the_only_collection_stay_when_it_is_deleted() {
-    // An empty cluster is not backed up, so the history does not advance until an operator acts.
+    // An empty cluster is not backed up, so the existing backups do not expire until an operator acts.
     let settings = RetentionSettings::default();
     let backups = scheduled_times("2026-02-01T00:00:00Z", 2000);
     let before = kept(&settings, &backups, false);

@@ -91,15 +91,15 @@ fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
 
 #[test]
 fn a_restart_takes_no_extra_backup() {
-    // Within the tolerance, and the plan exists: no second backup.
+    // A restart shortly after the scheduled time takes no second backup if the backup's plan already exists.
     let mut early = clock("2026-02-28T09:15:20Z");
     let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T091500Z")));
     assert_eq!(why(&tick), NotDueReason::Taken);
-    // Within the tolerance, and no plan exists: the scheduled backup is still due.
+    // After a restart shortly after the scheduled time, the backup is still due if it has no plan yet.
     let mut early = clock("2026-02-28T09:15:20Z");
     let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T090000Z")));
     assert_eq!(due(&tick), Some(backup_id("20260228T091500Z")));
-    // After the tolerance the backup is skipped, but this controller does not count it as missed.
+    // A controller that starts too long after the scheduled time skips the backup, but does not count it as missed.
     let mut late = clock("2026-02-28T09:17:00Z");
     let tick = late.tick(&input("2026-02-28T09:17:00Z", Some("20260228T090000Z")));
     let scheduled_time = at("2026-02-28T09:15:00Z");
@@ -358,7 +358,7 @@ proptest! {
                 taken += 1;
             }
         }
-        // After the tolerance has passed, every scheduled time is accounted for.
+        // Once the last backup's start tolerance has passed, every scheduled time is either taken or missed.
         let last = Utc::from_unix(now).unwrap();
         let settled = interval.next(last).plus(Duration::from_secs(200));
         let input = ScheduleInput {

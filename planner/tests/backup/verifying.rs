@@ -149,7 +149,7 @@ fn least_recently_restored_shard_is_tested_first() {
         verification.at = at("2026-02-28T11:00:00Z");
     }
     assert_eq!(next(&[old.clone(), new.clone()]), None);
-    // A test restore by another Qdrant version does not count for this one.
+    // A test restore by another Qdrant version does not count for the running version.
     for verification in &mut old.verifications {
         verification.qdrant = "1.18.3".to_owned();
     }
@@ -174,7 +174,7 @@ fn after_a_failure_the_previous_backup_is_test_restored() {
     assert_eq!(next(&[old.clone(), new.clone()]), reading(OLD));
     read(&mut old, "2026-02-28T11:02:00Z");
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(OLD, 0));
-    // This holds even if the shard was just test-restored from a third backup.
+    // The previous backup is test-restored even if the same shard was just test-restored from a third backup.
     let mut oldest = of("20260228T090000Z");
     read(&mut oldest, "2026-02-28T11:30:00Z");
     oldest.verifications.push(verification(
@@ -534,7 +534,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert!(text.contains("for shard 1 of articles, so"), "{text}");
     assert!(text.contains("61 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
-    // A new leader must observe this for an hour first.
+    // A new leader raises the alarm only after it has seen for an hour that the shard fits on no task.
     let tests = &mut TestRestores::default();
     assert_eq!(alarm_at(tests, &backups, GIB, 2000), None);
     assert!(alarm_at(tests, &backups, GIB, 2060).is_some());
@@ -630,7 +630,7 @@ fn fail_read(backup: &mut VerifiableBackup, time: &str) {
     ]);
 }
 
-/// The verification that is due after the leader has listed these doubted packs.
+/// The verification that is due after the leader has listed the packs in `doubted` as missing or corrupt.
 fn next_with(
     suspects: &mut Suspects,
     doubted: &[&str],
@@ -652,7 +652,7 @@ fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
 
     assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
     assert!(suspects.alarm(&backups).unwrap().contains("read again"));
-    // Read by a task whose clock is behind.
+    // The newer backup is read again by a task whose clock is behind; that read still counts.
     read(&mut backups[1], "2026-02-28T09:59:00Z");
     assert_eq!(next_with(suspects, &["a"], &backups), reading(OLD));
     fail_read(&mut backups[0], "2026-02-28T11:58:00Z");
@@ -842,7 +842,8 @@ fn after(backups: &[VerifiableBackup], work: &Verification, now: Utc) -> Vec<Ver
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// A file is test-restored only if it was read, fits and has not failed. Recently tried work is never due.
+    /// A file is test-restored only if it was read, fits on a disk and has not failed. A verification that was tried
+    /// recently is never due.
     #[test]
     fn due_verifications_meet_their_preconditions(backups in stores(), room in 0_u64..2000, skip in any::<bool>()) {
         let mut tried = BTreeSet::new();

@@ -113,12 +113,12 @@ fn leap_spring() -> Vec<String> {
         "20280131", "20280229",
     ];
     let mut all: Vec<String> = months.iter().map(|day| format!("{day}T234500Z")).collect();
-    // 30 days including the 31st start on the 2nd. The last day of February is kept as a monthly backup.
+    // The 30 daily backups span 2 to 31 March. The last day of February is kept as a monthly backup.
     all.extend((2..=29).map(|day| format!("202803{day:02}T234500Z")));
-    // 24 hours including today's hour 12 start at 13:00 yesterday.
+    // The 24 hourly backups span 13:00 yesterday to 12:00 today.
     all.extend((13..=23).map(|hour| format!("20280330T{hour:02}4500Z")));
     all.extend((0..=7).map(|hour| format!("20280331T{hour:02}4500Z")));
-    // 16 intervals start at 08:30.
+    // The last 16 backups are all kept; the first of them is from 08:30.
     all.extend(["083000", "084500"].map(|time| format!("20280331T{time}Z")));
     for hour in 9..=11 {
         all.extend([0, 15, 30, 45].map(|minute| format!("20280331T{hour:02}{minute:02}00Z")));

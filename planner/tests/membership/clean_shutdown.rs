@@ -28,7 +28,7 @@ use crate::scene::{
     joins, probe, qdrant, record, report, running, task, unknown, waits,
 };
 
-/// The number of iterations until DNS has settled.
+/// The number of iterations until the DNS responses count as stable.
 const SETTLED: u64 = 4;
 /// The number of five-second iterations until the loss timeout expires. The first one only starts the timer.
 const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
@@ -190,7 +190,7 @@ fn a_clean_shutdown_never_speeds_up_an_empty_bootstrap_and_respects_manual_resto
     assert!(!claims(&scene.rounds(COMPLETE)));
 }
 
-/// R3 is checked again just before the claim is formed.
+/// The preconditions for bootstrapping (rule R3) are checked again just before the claimed generation is formed.
 #[test]
 fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     let cluster_identity = ClusterIdentity {
@@ -289,7 +289,7 @@ fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     acts(&decision, &Action::StartReinit);
     assert_eq!(decision.alarms, [], "nothing was lost");
 
-    // Another task was first, so this one quarantines its data.
+    // Another task claimed generation 2 first, so this task quarantines its data once that generation is formed.
     let mut second = scene.clone();
     second.store().generations.insert(2, entry("theirs", None));
     acts(&second.round(), &Action::Resume);

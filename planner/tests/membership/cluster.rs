@@ -1,4 +1,4 @@
-//! Tests R1, R2 and R9 for a member: readiness, publishing the cluster identity, repairing the store, and fencing.
+//! Tests rules R1, R2 and R9 for a member: readiness, publishing the cluster identity, repairing the store, fencing.
 
 use std::time::Duration;
 

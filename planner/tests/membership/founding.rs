@@ -1,4 +1,4 @@
-//! Tests R3 and R4: which task may bootstrap a cluster, and the lifecycle of a claim.
+//! Tests rules R3 and R4: which task may bootstrap a cluster, and the lifecycle of a claim.
 
 use std::time::Duration;
 

@@ -89,8 +89,8 @@ fn exactly_these_combinations_are_allowed() {
     }
     let [dataless, by_abandoning, by_losing] = grounds();
     let mut expected = Vec::new();
-    // Store 3 has our claim abandoned, and stores 5 to 7 have another task's claim. Disks with collections are never
-    // wiped.
+    // In the store at index 3 this task's claim is abandoned; those at 5 to 7 hold another task's claim. Disks with
+    // collections are never wiped.
     expected.push((by_abandoning.clone(), Stage::Founding, false, 3));
     for at in 5..=7 {
         expected.push((by_losing.clone(), Stage::Founding, false, at));

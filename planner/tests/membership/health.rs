@@ -1,4 +1,4 @@
-//! Tests R10: a Qdrant that responds but does not serve, a damaged Raft state, and a changed address.
+//! Tests rule R10: a Qdrant that responds but does not serve, a damaged Raft state, and a changed address.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport};
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
 use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
 
-/// Four iterations.
+/// The dead timeout, which equals four iterations.
 const DEAD_TIMEOUT: Duration = Duration::from_secs(20);
 const COMMIT: u64 = 20;
 

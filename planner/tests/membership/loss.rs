@@ -1,4 +1,4 @@
-//! Tests R7: when a generation counts as lost, and what resets the loss timer.
+//! Tests rule R7: when a generation counts as lost, and what resets the loss timer.
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::ids::PeerId;
@@ -167,7 +167,7 @@ fn manual_restore_mode_raises_an_alarm_instead_of_claiming() {
         &decision.alarms[..],
         [Alarm::RestoreNeeded { lost: Some(lost), .. }] if *lost == id(1, "one")
     ));
-    // Leaving adoption enabled after a takeover has no effect on a cluster of this task's own stack.
+    // `adopt_fresh` applies only to another stack's cluster, so leaving it enabled cannot replace this stack's own.
     scene.settings.adopt_fresh = true;
     acts(&scene.round(), &Action::Wait);
     scene.settings.stack = Some("green".to_owned());
@@ -200,7 +200,7 @@ fn adopting_a_store_does_not_shorten_the_loss_timeout() {
     acts(&scene.round(), &second());
 }
 
-/// A node of generation 1 without a collection that lost its leader.
+/// A member of generation 1 that has no collections and whose Qdrant has lost its leader.
 fn leaderless() -> Scene {
     let mut scene = Scene::member();
     scene.seen.disk.collections = false;

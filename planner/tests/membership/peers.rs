@@ -1,4 +1,4 @@
-//! Tests R1 and R2 for an empty task: which member it joins through, and when it waits.
+//! Tests rules R1 and R2 for an empty task: which member it joins through, and when it waits.
 
 use std::time::Duration;
 

@@ -157,8 +157,8 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     );
 }
 
-/// A Qdrant that starts over accepts writes before it knows the replica placement, so its earlier readiness must not
-/// carry over.
+/// A Qdrant that restarts empty accepts writes before it knows the replica placement, so the task must not stay ready
+/// after it has quarantined its data.
 #[test]
 fn readiness_ends_when_the_data_is_quarantined() {
     let mut scene = looping();

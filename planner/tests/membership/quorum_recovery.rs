@@ -1,4 +1,4 @@
-//! Tests R8: the conditions that allow or block a quorum recovery.
+//! Tests rule R8: the conditions that allow or block a quorum recovery.
 
 use planner::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
@@ -499,7 +499,7 @@ fn a_survivor_whose_writes_commit_abandons_the_claim() {
     let decision = scene.round();
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
     assert!(matches!(decision.reason, Reason::WeLive(..)));
-    // A leader that has made no probe write may be isolated, so it does not abandon the claim.
+    // A leader that has not yet confirmed that it can commit may be isolated, so it does not abandon the claim.
     scene.qdrant().commits = None;
     scene.qdrant().leads = true;
     acts(&scene.round(), &Action::StopForClaim(hold()));
@@ -544,7 +544,7 @@ fn a_listed_survivor_rejoins_with_its_data() {
     // If only the store shows the new generation, the task waits for a member to rejoin through.
     scene.at(3, Probe::Unreachable);
     waits(&scene.round(), "none of its members is reachable");
-    // A peer's cluster identity alone is also enough.
+    // Without the store, another peer's cluster identity is enough evidence of the new generation.
     let mut by_peer = rejoining();
     by_peer.forget_store();
     by_peer.seen.child = Child::Stopped;
@@ -566,7 +566,7 @@ fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
     assert!(matches!(scene.round().action, Action::Discard(_)));
 }
 
-/// A rejoining disk whose Raft state has these voters and has or has not joined.
+/// A rejoining task whose on-disk Raft state lists these voters. `joined` is whether that state shows a join.
 pub fn rejoiner(voters: impl IntoIterator<Item = u64>, joined: bool) -> Scene {
     let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
@@ -596,7 +596,7 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
     }
     let mut inside = rejoiner([1, 3], true);
     acts(&inside.round(), &Action::StartMember);
-    // Here the old Raft state cannot be distinguished from the new one.
+    // If no peer was left out of the new generation, the old Raft state cannot be distinguished from the new one.
     let label = inside.seen.disk.label.as_mut().unwrap();
     label.rejoin.as_mut().unwrap().left.clear();
     assert!(matches!(inside.round().action, Action::StartRejoin { .. }));

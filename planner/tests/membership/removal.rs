@@ -1,4 +1,4 @@
-//! Tests R9: a removed peer stays stopped, even after the evidence of its removal is gone.
+//! Tests rule R9: a removed peer stays stopped, even after the evidence of its removal is gone.
 
 use planner::decision::{Action, Alarm, Decision, DiscardReason, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
@@ -68,7 +68,7 @@ fn the_only_other_member_is_trusted_after_a_grace_period() {
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Backoff("back-off".to_owned());
     kept_for_the_operator(&scene.rounds(10));
-    // The verdict persists after the witness disappears.
+    // Qdrant stays stopped even after the other peer becomes unreachable.
     scene.seen.peers.clear();
     scene.seen.child = Child::Stopped;
     kept_for_the_operator(&scene.wait(LOSS_TIMEOUT * 2));
@@ -181,7 +181,7 @@ fn after_a_long_pause_qdrant_is_suspended_until_a_majority_lists_it_for_a_heartb
         !scene.rounds(1).suspend,
         "one iteration equals one heartbeat here"
     );
-    // With no reachable witness Qdrant stays suspended, but eventually resumes because quorum recovery needs it.
+    // With no member reachable, Qdrant stays suspended, but eventually resumes because quorum recovery needs it.
     let mut alone = among_three(true);
     alone.rounds(3);
     alone.seen.peers.clear();
@@ -189,7 +189,7 @@ fn after_a_long_pause_qdrant_is_suspended_until_a_majority_lists_it_for_a_heartb
     assert!(alone.after(SLEEP).suspend);
     assert!(alone.wait(LOSS_TIMEOUT - ROUND * 2).suspend);
     assert!(!alone.wait(ROUND * 3).suspend);
-    // One voter among many is not a majority, and one member that does not list the peer keeps it suspended.
+    // One member that does not list this peer is no majority, but is enough to keep Qdrant suspended.
     let mut denied = among_three(true);
     denied.rounds(3);
     say(&mut denied, false);

@@ -1,4 +1,4 @@
-//! Tests R7 with backups: what may be claimed, and that no task serves before the restore is finished.
+//! Tests rule R7 with backups: what may be claimed, and that no task serves before the restore is finished.
 
 use planner::decision::{Action, Alarm, NotReady, Phase, Reason};
 use planner::ids::PeerId;
@@ -151,7 +151,7 @@ fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     gone.store().backups = Some(false);
     assert!(abandons(&gone.round(), 2));
 
-    // The claim can never be formed, so it is abandoned even if something else also blocks it.
+    // A claim for an empty cluster can never be formed once backups exist, so it is abandoned even while DNS fails.
     let mut founds = Scene::claimant();
     founds.store().backups = Some(true);
     founds.dns_fails();
@@ -223,7 +223,7 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     acts(&scene.round(), &Action::Wait);
 }
 
-/// Once the data label's flag is cleared, neither a failed read nor a restart makes the task wait again.
+/// Once the data label's `restore` flag is cleared, neither a failed read nor a restart makes the task wait again.
 #[test]
 fn a_finished_restore_stays_finished() {
     let mut scene = member();

@@ -18,7 +18,7 @@ use planner::settings::Settings;
 pub const SERVICE: &str = "vectors";
 pub const ROUND: Duration = Duration::from_secs(5);
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longer than a delayed iteration.
+/// The length of a simulated process pause: longer than any delay of an iteration.
 pub const SLEEP: Duration = Duration::from_secs(30);
 pub const LOSS_TIMEOUT: Duration = Duration::from_secs(180);
 pub const SETTLE: Duration = Duration::from_secs(30);
@@ -236,7 +236,7 @@ impl Scene {
         scene
     }
 
-    /// A disk of this generation without collections.
+    /// Gives the task a disk of generation `of` without collections.
     pub fn disk(mut self, stage: Stage, of: &ClusterIdentity) -> Self {
         self.seen.disk = Disk {
             label: Some(DataLabel::of(of, stage)),

@@ -1,4 +1,4 @@
-//! Tests R8: which survivor claims first, what blocks it, and how the survivors handle failures during the recovery.
+//! Tests rule R8: which survivor claims first, what blocks it, and how survivors handle failures during the recovery.
 
 use planner::decision::{Action, Alarm, Phase};
 use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_claim};
@@ -46,7 +46,7 @@ fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim(
         unreachable!()
     };
     assert_eq!(behind, peers([1]), "its replicas have missed writes");
-    // With a higher commit index, it still goes first.
+    // A survivor that reset Raft still claims first if it has the higher commit index.
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
         begun(report);
@@ -286,7 +286,7 @@ fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout(
     let mut scene = half_lost();
     cannot(&mut scene, None);
     scene.rounds(COMPLETE + 2);
-    // The survivor must keep reporting this for the whole loss timeout.
+    // The survivor is skipped only after it has reported for the whole loss timeout that it cannot claim.
     cannot(&mut scene, Some("its store hangs"));
     assert!(!claims_within(&mut scene, COMPLETE - 6));
     assert!(alarmed(&scene.round(), |a| matches!(a,
@@ -336,7 +336,7 @@ fn a_survivor_reports_why_it_cannot_claim() {
         let said = decision.recovery.cannot_claim.unwrap();
         assert!(said.contains(what), "{said}");
     }
-    // A live missing peer blocks all survivors equally, so it is not reported as a local reason.
+    // A missing peer that turns out to be alive blocks all survivors equally, so `cannot_claim` does not report it.
     let mut scene = half_lost();
     scene.rounds(COMPLETE + 2);
     survivor(&mut scene, 4, |_| {});
@@ -374,7 +374,7 @@ fn a_survivor_with_a_hung_qdrant_reports_it_and_takes_part() {
     let decision = scene.rounds(COMPLETE + 2);
     assert!(decision.quorum_lost);
     assert_eq!(decision.commit, Some(20), "the commit index on disk");
-    // It reports no quorum loss while the reachable peers could still be a majority.
+    // A task with a hung Qdrant reports no quorum loss while the reachable peers could still be a majority.
     let mut scene = half_lost();
     survivor(&mut scene, 4, |_| {});
     scene.seen.child = Child::Running(unknown());
@@ -460,7 +460,7 @@ fn being_stopped_for_a_claim_survives_a_restart() {
     scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
     scene.seen.child = Child::Stopped;
     scene.forget_store();
-    // After a restart, DNS alone would let a member start Qdrant if it were not stopped for a claim.
+    // Without the store, DNS alone would normally let a restarted member start Qdrant, but not during a claim.
     let decision = scene.rounds(9);
     waits(
         &decision,

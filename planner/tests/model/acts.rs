@@ -363,7 +363,7 @@ impl World {
             Some((Ok(()), label)) => label.held = None,
             None => {}
         }
-        // The other tasks have not observed it serving yet.
+        // The other tasks have not yet observed this task serving.
         self.tasks[i].reset_steady();
         self.start(i);
     }
@@ -472,7 +472,7 @@ impl World {
             return;
         }
         self.history.push(formed.clone());
-        // Tasks ignore an outcome without its claim, so it violates no invariant.
+        // Tasks ignore a generation whose claim is not in the store, so only a `claimed` one can violate an invariant.
         let overlooked_member = match formed.survivors.is_empty() {
             true => self.alive_elsewhere(&formed.generation),
             false => self.left_out(formed, late),
@@ -493,7 +493,7 @@ impl World {
     /// and is not listed as a survivor. A late write is exempt from the latter: it was decided before that task
     /// resumed, and the task's data is kept.
     fn left_out(&self, formed: &ClusterIdentity, late: bool) -> bool {
-        // The same exemption applies if the claimant was paused between its decision and the write.
+        // A claimant that was paused between its decision and the write is exempt, like a late write.
         let mut founders = self.tasks.iter();
         let founder = founders.find(|task| task.disk.peer_id == Some(formed.founder));
         let late = late || founder.is_none_or(|task| task.steady < STEADY);

@@ -59,7 +59,7 @@ pub fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(world, rng, calm)
 }
 
-/// Coverage counters: schedules with a quorum recovery, and tasks that carried their data through one.
+/// Counts the schedules with a quorum recovery. `KEPT_DATA` counts the tasks that kept their data through one.
 pub static RECOVERED: AtomicU64 = AtomicU64::new(0);
 pub static KEPT_DATA: AtomicU64 = AtomicU64::new(0);
 
@@ -75,7 +75,7 @@ pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(world, rng, calm)
 }
 
-/// Coverage counters: schedules that started a restore, and those that finished one.
+/// Counts the schedules that started a restore. `RESTORED` counts those that finished one.
 pub static RESTORES: AtomicU64 = AtomicU64::new(0);
 pub static RESTORED: AtomicU64 = AtomicU64::new(0);
 
@@ -96,7 +96,7 @@ pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(world, rng, calm)
 }
 
-/// Coverage counters: schedules with a clean shutdown, and those in which a restore followed it.
+/// Counts the schedules with a clean shutdown. `FOLLOWED` counts those in which a restore followed it.
 pub static ENDED: AtomicU64 = AtomicU64::new(0);
 pub static FOLLOWED: AtomicU64 = AtomicU64::new(0);
 

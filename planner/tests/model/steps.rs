@@ -295,7 +295,7 @@ impl World {
 
     fn heartbeat(&mut self, i: usize) {
         let task = &mut self.tasks[i];
-        // A heartbeat is only compared with the previous one, so a small counter is enough.
+        // A heartbeat is only compared with its previous value, so a counter modulo 4 is enough.
         task.heartbeat = (task.heartbeat + 1) % 4;
         let member = MemberRecord {
             format: FORMAT,

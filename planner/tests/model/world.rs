@@ -21,7 +21,7 @@ use crate::steps::Step;
 pub const SERVICE: &str = "vectors";
 /// One unit of model time. Every running task has one iteration per tick.
 pub const TICK: Duration = Duration::from_secs(1);
-/// The timeouts, in ticks.
+/// The claim timeout in ticks. `LOSS_TIMEOUT` is in ticks too.
 pub const CLAIM_TIMEOUT: u8 = 3;
 pub const LOSS_TIMEOUT: u8 = 5;
 /// The number of fault-free iterations after which other tasks must have noticed a task.
@@ -107,7 +107,7 @@ pub struct Task {
     pub probe_commit: bool,
     pub quorum_lost: bool,
     pub recovery: RecoveryStatus,
-    /// Qdrant's commit index, and the index in the task's node report.
+    /// Qdrant's commit index. `reported_commit` is its value in the task's node report.
     pub commit: u64,
     pub reported_commit: Option<u64>,
     pub heartbeat: u64,

@@ -80,7 +80,7 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
     let mut sim = three();
     sim.collection("d", 1, &[vec![PeerId(3)]]);
     let mut view = sim.view(PeerId(1));
-    // Otherwise the plan would first drop the dead peer's replica of `c`.
+    // Hide collection `c`, or the plan would first drop the dead peer's replica of it.
     if let Observed::Known(all) = &mut view.collections {
         all.remove(&CollectionName::from("c"));
     }

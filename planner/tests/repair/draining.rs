@@ -172,7 +172,8 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
             (|v| unhold(v, 0, ONE), Refusal::NotWhole(shard(0))),
         ],
     );
-    // A rejected protection request also shows a blocked deployment, but promises no replacement, so three must remain.
+    // A rejected protection request also shows a blocked deployment, but does not promise a replacement task. The
+    // remaining tasks must then be enough for the replication factor.
     view.service.at_capacity = false;
     details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
@@ -431,7 +432,8 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
             ),
         ],
     );
-    // During a deployment ECS stops an old task instead, and without task protection readiness alone paces it.
+    // The new task need not wait during a deployment, because ECS then stops an old task, or if task protection is
+    // unavailable, because readiness alone then paces the update.
     view.service.orders.leaving = None;
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));

@@ -103,7 +103,7 @@ impl Sim {
         let free = self
             .old()
             .find(|peer| !self.protected.contains(peer) && !self.peers[peer].ending);
-        // With fewer than three tasks this would lose the quorum, which the repair planner does not handle.
+        // With fewer than three tasks, stopping one would lose the quorum, which the repair planner does not handle.
         if let (true, Some(peer)) = (ready > wanted && wanted >= 3, free) {
             self.stop(peer);
         }

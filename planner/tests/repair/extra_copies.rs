@@ -41,7 +41,7 @@ fn compare(view: &mut ClusterView, all: &[&ComparedReplicas]) {
     for found in all {
         let found = [(shard(0), ComparedReplicas::clone(found))].into();
         extra_copies::observe(&mut extra, &found, view);
-        // An iteration without a comparison must not reset the count.
+        // An iteration without a comparison must not reset the count of matching comparisons.
         extra_copies::observe(&mut extra, &BTreeMap::new(), view);
     }
     view.service.extra = extra;
@@ -76,7 +76,7 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
             (|v| collection(v).factor = 3, Refusal::StillWanted(shard(0))),
             (|v| unhold(v, 0, ONE), Refusal::NotCompared(shard(0))),
             (|v| hold(v, 0, ONE, false), Refusal::NotWhole(shard(0))),
-            // The replica is marked for missed writes that later writes have hidden.
+            // The replica on peer 1 is marked as having missed writes, although later writes have hidden the gap.
             (
                 |v| lacks(v, ONE, MissingData::Writes),
                 Refusal::NotCompared(shard(0)),
@@ -132,7 +132,7 @@ fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
         (vec![&same(), &differs, &same()], refused.clone()),
         (vec![&same(), &unclear, &same()], refused.clone()),
         (vec![&unclear, &unclear], refused.clone()),
-        // A replica was added after a comparison.
+        // Comparisons of only two replicas do not count: the third was added after them.
         (vec![&two, &two], refused.clone()),
         (vec![&two, &same()], refused.clone()),
         (vec![&differs, &same(), &same()], Ok(())),

@@ -281,7 +281,8 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
     let lasted = Duration::ZERO;
     assert_eq!(liveness, Liveness::Dead { witnesses, lasted });
-    // The peer itself with another API key would still be in DNS, write heartbeats, or be reachable by another member.
+    // If the host were the peer itself with another API key, it would still be in DNS, write heartbeats, or be
+    // reachable by another member.
     for itself in [
         PeerObservation {
             dns: Observed::Known(DnsListing::Listed),
@@ -338,7 +339,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
         unsure_reason(&see(taken_over(), ROUND)),
         UnsureReason::Unreadable(_)
     ));
-    // A probe that fails because of a local error resets the timer too.
+    // A probe that fails because of a local error also restarts the wait before the peer is declared dead.
     let failed = PeerObservation {
         pid1: PeerAnswer::NotProbed("no free port".to_owned()),
         ..dead()

@@ -139,7 +139,7 @@ fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
             .iter()
             .any(|w| matches!(w, Waiting::Unseen { .. }))
     );
-    // The wait eventually times out.
+    // The controller eventually stops waiting for the transfer that it cannot see, and starts another.
     let later = observe(&sim, &mut memory, 600);
     assert!(matches!(
         asked(&later)[..],

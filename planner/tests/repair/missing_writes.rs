@@ -25,7 +25,7 @@ use crate::guards::{
     live, may, remembered, shard, transfer, under_way, unhold, unsure,
 };
 
-/// The ticks of writers 7 and 8 on peers 1, 2, …
+/// Builds the clocks of the replicas on peers 1, 2, …, each from the newest ticks of the writing peers 7 and 8.
 fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, Ticks> {
     let seen = |[seven, eight]: &[u64; 2]| {
         let all = [((PeerId(7), 0), *seven), ((PeerId(8), 0), *eight)];

@@ -116,7 +116,7 @@ fn no_other_transfer_is_restarted() {
             ),
             (|v| run(v, TWO, Some("1.19.0")), Refusal::Healthy),
             (|v| run(v, ONE, Some("1.18.3")), Refusal::Healthy),
-            // An unknown version may be new enough.
+            // If either Qdrant version is unknown, the target may be new enough for the snapshot.
             (|v| run(v, TWO, None), Refusal::Healthy),
             (|v| run(v, ONE, None), Refusal::Healthy),
             (resharding, Refusal::Resharding("c".into())),

@@ -1,5 +1,5 @@
-//! Properties of the planner on arbitrary clusters: it is deterministic and terminates, each action decreases the
-//! measure, and replicas end up spread across zones.
+//! Properties of the planner on arbitrary clusters: it is deterministic and terminates, each action reduces the
+//! remaining work (`measure`), and replicas end up spread across zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -203,7 +203,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
         if plan.actions.is_empty() {
             return done;
         }
-        // Apply them in reverse, because concurrent actions may finish in any order.
+        // Apply the actions in reverse, because concurrent actions may finish in any order.
         for planned in plan.actions.iter().rev() {
             assert_eq!(guard::may_act(&settings, view, &planned.action), Ok(()));
             let before = measure(&settings, view);

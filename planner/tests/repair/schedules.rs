@@ -35,7 +35,7 @@ fn seeded_schedules() {
     );
 }
 
-/// Tests the test: the invariants must catch a controller whose observations are deliberately wrong.
+/// Validates the simulation: the invariants must catch a controller whose observations are deliberately wrong.
 #[test]
 fn injected_observation_bugs_are_detected() {
     for sabotage in [
@@ -119,7 +119,7 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     }
     if rng.random_ratio(2, 3) {
         sim.form();
-        // Enable protection only after the formation: no task is drained before it, so surplus tasks stay unprotected.
+        // Enable task protection only once the cluster has formed, because surplus tasks are not drained before that.
         sim.protects = rng.random_ratio(1, 2);
     }
     let fault_interval = rng.random_range(2..20);
@@ -325,7 +325,7 @@ fn disturb(sim: &mut Sim, peer: PeerId, task: Task) {
     }
 }
 
-/// Whether the other peers would still have a quorum. Quorum recovery (R8) is not the repair planner's job.
+/// Whether the other peers would keep a quorum without `peer`. Quorum recovery is not the repair planner's job.
 fn may_stop(sim: &Sim, peer: PeerId) -> bool {
     let voters: Vec<_> = sim.peers.iter().filter(|(_, p)| p.voter).collect();
     let works = |id: &PeerId| *id != peer && sim.raft_works(*id);

@@ -59,7 +59,7 @@ pub struct SimPeer {
     pub ending: bool,
     /// The task reports that Qdrant cannot run with its data.
     pub cannot_run: bool,
-    /// The load balancer may send it traffic.
+    /// The load balancer may send traffic to the task.
     pub ready: bool,
     pub revision: String,
     /// The time at which a stopping task exits.
@@ -84,7 +84,7 @@ pub struct SimCopy {
 pub struct SimCollection {
     pub factor: u32,
     pub bytes: Option<u64>,
-    /// Its shards are known to be small.
+    /// The collection's shards are known to be small.
     pub small: bool,
     pub readable: bool,
     pub resharding: bool,

@@ -152,7 +152,7 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             },
             Refusal::NotThere,
         ),
-        // No other replica exists. As with a dead peer, its disk may still come back.
+        // The excluded peer has the only replica. As with a dead peer, its disk may still come back.
         (
             |v| {
                 unhold(v, 1, ONE);

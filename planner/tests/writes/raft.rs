@@ -14,9 +14,9 @@ pub const NODES: usize = 4;
 pub enum Replica {
     Absent,
     Active,
-    /// The target of a transfer, which also accepts updates.
+    /// The replica is the target of a transfer, and also accepts updates.
     Partial,
-    /// The target of a transfer, which accepts only forced updates.
+    /// The replica is the target of a transfer, and accepts only forced updates.
     Recovery,
     Dead,
 }
@@ -48,7 +48,7 @@ pub struct Running {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Entry {
     Start(Transfer),
-    /// The snapshot or the queued updates have arrived.
+    /// The transfer's target becomes Partial, because the snapshot or the queued updates have arrived.
     ToPartial {
         from: usize,
         to: usize,

@@ -8,7 +8,7 @@ use crate::raft::{Method, NODES, ReplicaSet};
 pub enum Rule {
     /// A replica rejects a write whose sender's applied Raft index is below the replica's fence.
     Fence,
-    /// The fence is the index at which the last transfer finished. Without this rule it is where it started.
+    /// The fence is the Raft index at which the last transfer finished, not the one at which it started.
     FenceIsTheFinish,
     /// The target of a transfer raises its own fence when the transfer starts.
     TargetRaisesItsFence,
@@ -57,7 +57,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// Two replicas that transfer the shard to each other.
+    /// A model of two replicas that transfer the shard to each other.
     pub const PAIR: Self = Self {
         nodes: 2,
         holders: Few::FIRST_TWO,
@@ -80,14 +80,14 @@ impl Setting {
         ..Self::PAIR
     };
 
-    /// Two replicas and a third node.
+    /// A model of two replicas and a third node.
     pub const THREE: Self = Self {
         nodes: 3,
         entries: 3,
         ..Self::PAIR
     };
 
-    /// For long random histories.
+    /// A large model, for long random histories.
     pub const LONG: Self = Self {
         nodes: NODES,
         entries: 14,
@@ -103,7 +103,7 @@ impl Setting {
         self.left_out != Some(rule)
     }
 
-    /// The Raft index that a sender must have applied, according to any node that knows this replica set.
+    /// The fence of a node that knows this replica set: the lowest Raft index that a write's sender must have applied.
     pub fn fence(&self, known: &ReplicaSet) -> usize {
         match self.keeps(Rule::FenceIsTheFinish) {
             true => known.last_finish,

@@ -94,7 +94,7 @@ impl World {
         }
         for running in newest.running() {
             let Transfer { from, to, .. } = running.transfer;
-            // This proposal may come from an earlier transfer, which is harmless.
+            // A `ToPartial` proposal may come from an earlier transfer between the same nodes, which is harmless.
             if self.is_offered(self.recovered, running.start) {
                 entries.push(Entry::ToPartial { from, to });
             }
@@ -116,7 +116,8 @@ impl World {
         entries
     }
 
-    /// Qdrant identifies a transfer by its source and target, which an earlier transfer may share.
+    /// Whether `offered` holds the transfer that began at index `start`, or an earlier one between the same nodes.
+    /// Qdrant identifies a transfer only by its source and target.
     fn is_offered(&self, offered: Few, start: usize) -> bool {
         let ends = |start: usize| match self.history.entries().get(start - 1) {
             Some(Entry::Start(transfer)) => Some((transfer.from, transfer.to)),

@@ -33,7 +33,8 @@ pub struct Driver {
 pub struct Node {
     /// The number of Raft entries applied.
     pub applied: usize,
-    /// The fence is only kept in memory, so a restart or Raft snapshot resets it to the index applied at that time.
+    /// The node's initial write fence. The fence is only kept in memory, so a restart or Raft snapshot resets it to the
+    /// index applied at that time.
     pub fence_at_start: usize,
     pub has_write: bool,
     pub driver: Option<Driver>,

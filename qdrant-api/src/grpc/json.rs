@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_point_with_an_unknown_kind_of_vector_is_not_read() {
-        // Id 7 and an unnamed vector whose only field is empty: number 101 (dense), then 104.
+        // Encodes a point with id 7 and an empty vector in protobuf field 101 (dense) or 104 (unknown).
         let point = |field| {
             let encoded = [10, 2, 8, 7, 34, 5, 10, 3, field, 6, 0];
             let point = messages::RetrievedPoint::decode(&encoded[..]).unwrap();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use prost::{Message, Oneof};
 
-/// Every internal request wraps a public one and adds the shard.
+/// The form of Qdrant's internal requests: an encoded public request, plus the shard that it is for.
 #[derive(Message)]
 pub(crate) struct ForShard {
     #[prost(bytes, tag = "1")]
@@ -71,7 +71,7 @@ pub(crate) struct UpdateQueueInfo {
     pub deferred_points: u64,
 }
 
-/// `WithPayloadSelector` and `WithVectorsSelector`.
+/// Stands for both `WithPayloadSelector` and `WithVectorsSelector`, which are encoded alike.
 #[derive(Message)]
 pub(crate) struct Selector {
     #[prost(bool, tag = "1")]
@@ -137,7 +137,7 @@ pub(crate) struct PointStruct {
     pub id: Option<PointId>,
     #[prost(bytes, repeated, tag = "3")]
     pub payload: Vec<Vec<u8>>,
-    /// `Vectors` is encoded like [`VectorsOutput`].
+    /// Qdrant's `Vectors` message, which has the same encoding as [`VectorsOutput`].
     #[prost(bytes, tag = "4")]
     pub vectors: Vec<u8>,
 }
@@ -186,10 +186,10 @@ pub(crate) struct UpdateResultInternal {
     pub status: i32,
 }
 
-/// `UpdateStatus.Completed`.
+/// The value of `UpdateStatus.Completed` in Qdrant's protobuf enum.
 pub(crate) const COMPLETED: i32 = 2;
 
-/// Exactly one field is set.
+/// A point's id. Exactly one of `num` and `uuid` is set.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct PointId {
     #[prost(uint64, optional, tag = "1")]
@@ -208,7 +208,7 @@ pub(crate) struct RetrievedPoint {
     pub vectors: Option<VectorsOutput>,
 }
 
-/// Exactly one field is set.
+/// A point's unnamed vector or its named vectors. Exactly one field is set.
 #[derive(Message)]
 pub(crate) struct VectorsOutput {
     #[prost(message, optional, tag = "1")]

@@ -58,7 +58,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Spans several backup intervals and exceeds the store timeout.
+/// The duration of a store outage. It spans several backup intervals and exceeds the store timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
 /// Orphaned partial files are deleted by the first backup after they are four backup intervals old.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);

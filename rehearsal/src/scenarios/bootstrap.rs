@@ -111,8 +111,8 @@ fn just_formed_setup(setup: &mut Setup) {
     setup.allowed.events = vec!["alarm"];
 }
 
-/// At least three tasks must have joined for a quorum to survive the bootstrap node. The remaining tasks may raise an
-/// alarm while they wait for timeouts, and the controller logs the lost peer.
+/// At least three tasks must have joined, so that the quorum survives the death of the bootstrap node. The remaining
+/// tasks may raise an alarm while they wait for timeouts, and the controller logs the lost peer.
 fn mid_join_setup(setup: &mut Setup) {
     setup.at_least = 4;
     setup.allowed.events = vec!["alarm", "peer.gone"];
@@ -234,7 +234,7 @@ async fn address_taken(world: &World) -> Result<(), Failure> {
     };
     shut_zones(true);
     world.kill_all(&tasks, "all tasks are lost").await?;
-    // From then on DNS lists no task, and the rehearsal no longer sends the key to these addresses.
+    // Once all tasks have exited, DNS lists none, and the test harness stops sending the API key to their addresses.
     world
         .until("all tasks have exited", timing::REST, |sample| {
             let ended = tasks.iter().all(|task| task.ended().is_some());

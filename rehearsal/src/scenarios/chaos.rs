@@ -35,7 +35,7 @@ fn setup(setup: &mut Setup) {
     setup.real = true;
     setup.at_least = 6;
     setup.collects_violations = true;
-    // Every wait within a fault has its own deadline.
+    // The run needs no tight time limit, because every wait within a fault has its own deadline.
     setup.longest = Duration::from_secs(24 * 3600);
     setup.policy.rebalancing = true;
     setup.breakable_store = Efs::cannot_break().is_none();
@@ -55,7 +55,7 @@ fn setup(setup: &mut Setup) {
             "1".into(),
         ),
     ];
-    // These are logged when a returning node learns that it was removed.
+    // Allow the events that a returning node logs when it learns that it was removed.
     setup.allowed.events.extend(super::returns::EVENTS);
     // Faults and deleted collections interrupt backups. The restore after each fault checks the result.
     setup.allowed.events.extend([

@@ -14,9 +14,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         setup: |uneven| {
             setup(uneven);
             // Four tasks join at once while collections are created. Qdrant silently drops one of two concurrent
-            // membership changes, which costs ten seconds each time (docs/qdrant.md) and can trigger the alarm after
-            // three short loss timeouts.
-            // Collections with fewer replicas are part of the test and must keep their replication factor.
+            // membership changes, which costs ten seconds each time (docs/qdrant.md) and can trigger an alarm after
+            // three short loss timeouts, so `alarm` is allowed.
+            // `ENTRYPOINT_COPIES=off` lets the test's collections with fewer replicas keep their replication factor.
             uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
             uneven.allowed.events.extend(["alarm", "heal.failed"]);
         },

@@ -76,7 +76,7 @@ const DAYS: usize = 3;
 const LOSS_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time limit from the launch of an empty task until it serves all data, after a clean shutdown.
 const CLEAN_RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same time limit after an unclean shutdown.
+/// Time limit from the launch of an empty task until it serves all data, after an unclean shutdown.
 const UNCLEAN_RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One shard with one replica, as in a single-task service.

@@ -32,7 +32,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |scaled| {
                 setup(scaled);
                 scaled.allowed.events.push("steward.paused");
-                // As in the templates.
+                // Use the same task protection period as the deployment templates.
                 scaled
                     .env
                     .push(("ENTRYPOINT_PROTECTION_MINUTES", "2880".to_owned()));

@@ -90,7 +90,8 @@ async fn run(world: &World) -> Result<(), Failure> {
     copy_all(&copy, &saved)?;
     restart(world, older).await?;
     let leader = world.leader()?;
-    // The number of points stays the same. One missing write could be an interrupted one.
+    // Overwrite points, so that their count stays the same. Write twice, because a single missing write could be
+    // mistaken for an interrupted one.
     write(&rest, &leader, 0..5, 2).await?;
     write(&rest, &leader, 5..10, 2).await?;
     nothing_differs(world).await?;

@@ -110,7 +110,8 @@ async fn changes(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Fails on a Qdrant without `patches/0010-pending-deletions`.
+/// Checks a backup of points that were deleted during an optimization. Fails on a Qdrant without
+/// `patches/0010-pending-deletions`.
 async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     let (direct, host) = begin(world).await?;
     let slow = json!({

@@ -58,7 +58,7 @@ fn setup(setup: &mut Setup) {
     setup.longest = Duration::from_secs(900);
     setup.env = vec![
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-        // Makes a scheduled backup during the test unlikely.
+        // The long interval makes a scheduled backup during the test unlikely.
         ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
         (

@@ -92,7 +92,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const TENANTS: &str = "tenants";
 /// The backup interval.
 const INTERVAL: Duration = Duration::from_secs(6);
-/// Spans several backup intervals, because a backup may be missed after a controller failover.
+/// Time limit for the alarm. It spans several backup intervals, because a backup may be missed after a failover.
 const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for disaster recovery: the loss timeout, then the bootstrap, then the restore.
 pub(super) const RESTORED: Duration = Duration::from_secs(90);
@@ -256,7 +256,8 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
 /// The new Qdrant nodes accept only one collection. It must be served, and an alarm must name the other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    // Create it directly, or the harness would expect it to be restored. A replica on every task avoids any moves.
+    // Create the second collection directly, or the harness would expect it to be restored. A replica on every task
+    // avoids any moves.
     let host = world.leader()?.address.to_string();
     let weight = Weight {
         dimensions: 4,

@@ -21,7 +21,7 @@ pub(super) const CRASH_LOOP_EVERYWHERE: Scenario = Scenario {
     cases: &[case!("", breakable_outage, crash_loop_everywhere)],
 };
 
-/// Longer than the loss timeout, after which a generation may be declared lost.
+/// How long no Qdrant can start: longer than the loss timeout, after which a generation may be declared lost.
 const BROKEN: Duration = timing::LOSS.saturating_mul(2);
 
 fn breakable_outage(setup: &mut Setup) {
@@ -127,7 +127,7 @@ pub(super) const BUSY_EVERYWHERE: Scenario = Scenario {
     cases: &[case!("killed", outage, killed), case!("busy", outage, busy)],
 };
 
-/// Longer than the loss timeout, after which a generation may be declared lost.
+/// How long every Qdrant is unresponsive: longer than the loss timeout, after which a generation may be declared lost.
 const BUSY: Duration = timing::LOSS.saturating_add(timing::DEAD);
 
 async fn killed(world: &World) -> Result<(), Failure> {
@@ -166,7 +166,7 @@ pub(super) const QDRANT_HANGS: Scenario = Scenario {
     cases: &[case!("", hangs_setup, qdrant_hangs)],
 };
 
-/// Longer than the two minutes that the controller waits for a hung Qdrant.
+/// Time limit for the task to report not ready: longer than the controller's two-minute wait for a hung Qdrant.
 const UNREADY: Duration = Duration::from_secs(180);
 
 fn hangs_setup(setup: &mut Setup) {

@@ -46,7 +46,7 @@ pub(super) const BESIDE: &str = "points-again";
 const EVERY: Duration = Duration::from_secs(6);
 /// How long to wait for a backup. A scheduled one may be missed right after the controller changes.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Includes placing the replicas, which the controller does one at a time.
+/// Time limit for a restore. It includes placing the replicas, which the controller does one at a time.
 const RESTORED: Duration = Duration::from_secs(90);
 
 pub(super) fn setup(setup: &mut Setup) {
@@ -127,7 +127,7 @@ pub(super) fn under(name: &str) -> Ask {
     }
 }
 
-/// Reads the job from the leader's Qdrant.
+/// Reads the current state of the restore job from the leader's Qdrant.
 async fn now(world: &World, job: &RestoreJob) -> Option<RestoreJob> {
     let leader = world.leader().ok()?;
     let there = restores::job(&leader).await.ok()??;
@@ -315,7 +315,7 @@ async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
     }
 }
 
-/// The task whose controller is at one of these steps.
+/// Waits until a controller reports one of these restore steps, and returns its task.
 pub(super) async fn at_work(world: &World, steps: &[&str]) -> Result<Arc<Task>, Failure> {
     let at_work = || {
         let sample = world.observer.latest();

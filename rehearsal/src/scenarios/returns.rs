@@ -108,7 +108,8 @@ async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), F
             .kill_all(&victims, "while other tasks are unreachable")
             .await?;
     }
-    // A task that reaches the store stays a voter, so a zone plus one killed task leaves no quorum until they return.
+    // An absent task that reaches the store stays a voter. With a zone absent and one task killed there is then no
+    // quorum, so no repair is expected until the absent tasks return.
     if (away.len() + usize::from(kill)) * 2 < world.size() {
         let since = world.timeline.now();
         world
@@ -128,8 +129,8 @@ async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), F
         .until_copies("all replicas are Active", timing::REPAIRED, back)
         .await?;
     let wrong = points.compare(world).await?;
-    // The surplus replica is dropped once the idle replicas were compared and its task has been back as long as it was
-    // away.
+    // Stop the writes: the surplus replica is dropped only after the idle replicas were compared, and after its task
+    // has been back for as long as it was away.
     points.halt().await?;
     world
         .repaired_within("the tasks returned", since, world.size(), REPLACED)

@@ -43,7 +43,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Longer than the store timeout and the claim timeout.
+/// The duration of a bucket outage: longer than the store timeout and the claim timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
 
 /// Time limit for the first backup after an outage. The interrupted store calls time out one after the other first, and

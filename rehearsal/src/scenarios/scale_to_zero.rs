@@ -53,12 +53,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Delay between the SIGTERMs of two tasks.
+/// No delay between the SIGTERMs of two tasks, so that all stop at once.
 const AT_ONCE: Duration = Duration::ZERO;
-/// Short enough that the next task gets SIGTERM while the previous one is still handing over.
+/// A delay between SIGTERMs so short that the previous task is still handing over when the next gets its signal.
 const STAGGER: Duration = Duration::from_millis(700);
 
-/// Unrenewed task protection lasts a minute, and every task may use its whole stop timeout.
+/// Time limit for all tasks to exit. Unrenewed protection lasts a minute, and a task may use its whole stop timeout.
 const EXIT_TIMEOUT: Duration = timing::MINUTE
     .saturating_mul(2)
     .saturating_add(STOP.saturating_mul(2));

@@ -43,13 +43,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const COLLECTION: &str = "shared";
 const SHARDS: usize = 2;
 const COPIES: usize = 3;
-/// About 100 MB per replica, which is more than pipes and sockets buffer for a stalled reader.
+/// Enough points for about 100 MB per replica, which is more than pipes and sockets buffer for a stalled reader.
 const POINTS: u64 = 10_000;
 const WEIGHT: Weight = Weight {
     dimensions: 4,
     payload: 20_000,
 };
-/// Relative to a task's own directory, so that it resolves to the same place for all tasks.
+/// The shared snapshot directory. The path is relative to a task's own directory, and is the same place for all tasks.
 const SHARED: &str = "../shared-snapshots";
 /// Number of bytes read from a stream before the reader pauses.
 const BEGINNING: u64 = 1 << 20;

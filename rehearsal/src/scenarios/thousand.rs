@@ -12,12 +12,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |world| {
             setup(world);
-            // On a busy machine, one of hundreds of stops may exceed its ten seconds. The missing replicas must still
-            // be repaired.
+            // On a busy machine, one of hundreds of handovers may exceed the ten-second stop timeout. The missing
+            // replicas must still be repaired.
             let events = ["heal.failed", "handover.short"];
             world.allowed.events.extend(events);
             world.longest = Duration::from_secs(6 * 3600);
-            // Other scenarios test failure detection, so keep it short here.
+            // Other scenarios test failure detection, so keep the dead timeout short here.
             world.env.push(("ENTRYPOINT_DEAD_TIMEOUT", "1s".into()));
         },
         run: |world| Box::pin(run(world)),

@@ -197,7 +197,7 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
     let begun = world.rolls(what)?;
     // One task is killed while another is stopping, so a shard may be down to one replica.
     world.watcher()?.require(Some(1));
-    // The stand-in does not support filters.
+    // The stand-in Qdrant does not support filters, which the deletions need.
     let deletions = match world.standin {
         true => None,
         false => Some(Deletions::start(world, COLLECTION)?),

@@ -98,7 +98,7 @@ fn list_a_replica_as_dead(disk: &Path) -> Result<()> {
     Ok(std::fs::write(path, state.to_string())?)
 }
 
-/// `evidence` is the log text that shows that the task has detected the fault.
+/// Runs one case. `evidence` is the log text that shows that the task has detected the fault.
 async fn run(
     world: &World,
     damage: fn(&Path) -> Result<()>,
@@ -142,8 +142,8 @@ async fn run(
     points.audit(world).await.map(drop)
 }
 
-/// Waits until the task's Qdrant reads each of its replicas. The replica states do
-/// not show that: Raft lists a replica as Active whether or not it is loaded.
+/// Waits until the task's Qdrant can read each of its replicas. The replica states do not show that: Raft lists a
+/// replica as Active whether or not it is loaded.
 async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
     let (direct, host) = (Direct::new()?, task.address.to_string());
     let reads = async || {

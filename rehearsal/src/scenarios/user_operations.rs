@@ -1,5 +1,5 @@
 //! Checks that a user's own operations on shards, shard keys and snapshots leave every node with the same,
-//! complete layout. Two of them break an unpatched Qdrant, which the stand-in is here.
+//! complete layout. Two of the operations break an unpatched Qdrant, which the stand-in imitates here.
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
@@ -21,7 +21,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "drop-in-transfer",
             setup: |dry_run| {
                 setup(dry_run);
-                // Disable repairs: a move to the new task could replace the replica whose state it has wrong.
+                // Disable repairs: a move could replace the replica for which the new task reports a wrong state.
                 dry_run
                     .env
                     .push(("ENTRYPOINT_REPAIR", "dry-run".to_owned()));
@@ -60,7 +60,7 @@ struct User<'w> {
     world: &'w World,
     direct: Direct,
     leader: Arc<Task>,
-    /// Two followers.
+    /// The source of the user's transfers. Like `target`, it is a follower.
     source: Arc<Task>,
     target: Arc<Task>,
     since: f64,
@@ -183,7 +183,7 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
         let both = views.any(|collection| collection.shards.len() == 2);
         both.then_some(()).context("no node has both shard keys")
     };
-    // The request waits for the frozen node, or for the one that it deadlocks.
+    // The request blocks on the frozen node, or on the node that it deadlocks, so watch for the key instead.
     let created = async {
         tokio::select! {
             Err(error) = create("b") => Err(error.into()),
@@ -197,7 +197,7 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
     noticed(world, &user.source, "stopped applying Raft entries")
 }
 
-/// The controller raises the replication factor only when the recovery has ended, here by a failed download.
+/// The controller raises the replication factor only after a snapshot recovery has ended; here its download fails.
 async fn recovery(world: &World) -> Result<(), Failure> {
     let user = User::new(world).await?;
     let single = NewCollection {

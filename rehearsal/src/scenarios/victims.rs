@@ -28,7 +28,7 @@ impl Victims {
             Self::Leader | Self::Follower => {
                 let leads = |task: &Arc<Task>| (task.number == leader) == (self == Self::Leader);
                 let matching: Vec<_> = candidates.iter().filter(|t| leads(t)).cloned().collect();
-                // The leader may be excluded; any candidate will do then.
+                // If no candidate has the wanted role, for example because the leader is excluded, pick any.
                 world.any(if matching.is_empty() {
                     &candidates
                 } else {

@@ -200,7 +200,7 @@ async fn canary(world: &World) -> Result<(), Failure> {
     let asked = world.any(&followers(world, &[])?)?;
     let wrong = |detail: String| Failure::new("a canary probes every node", detail);
     let began = Instant::now();
-    // Retry, because not every task may see a newly joined one as alive yet.
+    // Retry, because some tasks may not see a newly joined task as alive yet.
     let outcome = loop {
         let answer = ask::canary(&asked)
             .await

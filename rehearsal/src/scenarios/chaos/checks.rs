@@ -39,7 +39,7 @@ pub(super) struct Findings {
     objects: Vec<String>,
 }
 
-/// A point and its newest write. The point is reported again only after another write.
+/// A point that was reported as a violation, and its newest write. It is reported again only after another write.
 type ReportedPoint = (Target, u64, Option<Stamp>);
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl Checks {
                     .failures
                     .push(Failure::new(OBJECTS, format!("{target} is gone")));
             }
-            // A late creation after a deletion leaves an empty collection or shard key.
+            // A delayed create request that arrives after the deletion leaves an empty collection or shard key.
             let recreated = objects.deletion_sent(name);
             let counts = |point: &BadPoint| point.differs || !recreated;
             for point in content::judge(&replicas, history)

@@ -13,7 +13,7 @@ use crate::world::World;
 
 /// In a healthy cluster, a node that takes longer than this to respond counts as hung.
 pub(super) const HANG: Duration = Duration::from_secs(10);
-/// Qdrant closes an idle connection after five seconds, even if a request is in flight.
+/// How long an idle connection is kept. Qdrant closes it after five seconds, even if a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
 /// A request failure. The request may still have taken effect.

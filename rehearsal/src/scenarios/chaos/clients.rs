@@ -26,7 +26,7 @@ const PERMANENT_KEY: &str = "permanent";
 /// Maximum number of nodes that a client tries for one write.
 const ATTEMPTS: usize = 3;
 
-/// The targets that exist throughout a run.
+/// The collection and the shard key that exist throughout a run.
 pub(super) fn permanent() -> [Target; 2] {
     let tenant = Target {
         collection: TENANTS.into(),

@@ -10,12 +10,13 @@ pub(super) const HEALTHY: &str = "no healthy replica is marked Dead";
 pub(super) struct ReplicaId {
     pub(super) collection: String,
     pub(super) shard: u32,
-    /// Qdrant reuses the shard numbers of a deleted shard key.
+    /// The shard key. It is part of the id because Qdrant reuses the shard numbers of a deleted shard key.
     key: Option<String>,
     pub(super) peer: u64,
 }
 
-/// Tracks each node's view separately: a single view only moves forward, but two views may be far apart.
+/// Detects replicas that leave the Active state. It tracks each node's view separately: a single view only moves
+/// forward, but two views may be far apart.
 #[derive(Debug, Default)]
 pub(super) struct Deactivations {
     tasks: BTreeMap<u64, usize>,
@@ -40,7 +41,7 @@ impl Deactivations {
             .retain(|task, _| look.live().any(|holder| holder.task == *task));
         let mut found = BTreeMap::new();
         for viewer in look.live() {
-            // A learner replays old states, and a view after a gap may show those of an earlier fault.
+            // Ignore learners, which replay old states, and a view after a gap, which may show an earlier fault.
             let before = self.active.remove(&viewer.task).unwrap_or_default();
             let Some(collections) = viewer.collections.as_ref().filter(|_| viewer.votes()) else {
                 if !touched.contains(&viewer.task) && !before.is_empty() {

@@ -83,7 +83,7 @@ impl Fault {
         )
     }
 
-    /// Whether it ends a task without draining it first.
+    /// Whether the fault ends a task without draining it first.
     pub(super) fn removes_disks(self) -> bool {
         matches!(self, Self::Kill(_) | Self::Stop(_))
     }
@@ -95,7 +95,7 @@ impl Fault {
         }
     }
 
-    /// How many tasks it hits.
+    /// The number of tasks that the fault hits.
     fn hits(self) -> usize {
         match self.victims() {
             Some(Victims::Zone) => 2,

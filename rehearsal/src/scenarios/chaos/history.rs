@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use crate::world::points::ledger::Wrong;
 
-/// Identifies one attempt of a write. A retry has its own.
+/// Identifies one attempt of a write. A retry gets a new stamp.
 pub(super) type Stamp = usize;
 
 /// Maximum number of writes that a report shows for one key.
@@ -293,7 +293,7 @@ pub(super) mod tests {
         assert_eq!(judge(&changed, 0, Some(1)), Some(Stale));
         assert_eq!(judge(&changed, 0, Some(2)), None);
         assert_eq!(judge(&changed, 0, Some(0)), Some(Foreign));
-        // An upsert replaces the payload, even one that was not acknowledged.
+        // An upsert that took effect replaces the payload, even if the upsert was never acknowledged.
         let replaced = history(&[(SetPayload, 0, Some(1)), (Upsert, 2, None)]);
         assert_eq!(judge(&replaced, 1, Some(0)), Some(Stale));
         assert_eq!(judge(&replaced, 1, None), None);

@@ -90,7 +90,7 @@ impl Layout {
             self.schema
                 .insert(("index", collection.into(), name.clone()), data_type);
         }
-        // Without named vectors these are the settings of the only vector.
+        // Without named vectors, this object holds the settings of the unnamed vector instead of vector names.
         for (name, vector) in entries("/config/params/vectors") {
             self.schema.insert(
                 ("vector", collection.into(), name.clone()),

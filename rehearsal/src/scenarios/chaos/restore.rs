@@ -21,20 +21,20 @@ use crate::{lock, timing};
 pub(super) const RESTORES: &str = "the newest backup restores";
 const CONTINUE: &str = "backups continue";
 pub(super) const PREFIX: &str = "restored_";
-/// `ENTRYPOINT_BACKUP_INTERVAL`.
+/// The backup interval, passed to the tasks as `ENTRYPOINT_BACKUP_INTERVAL`.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 /// A fault may cause some backups to be missed. If the newest is older than this, the check waits for the next one.
 const MAX_AGE: Duration = Duration::from_secs(90);
 
-/// A restore takes longer than most faults, so each backup is restored once, and the permanent
-/// collections take turns.
+/// The backups that were already restored. A restore takes longer than most faults, so each backup is restored only
+/// once, alternating between the two permanent collections.
 #[derive(Default)]
 pub(super) struct Restores {
     restored: Mutex<Vec<BackupId>>,
 }
 
 impl Restores {
-    /// Returns the violations.
+    /// Restores a collection from the newest backup, and returns the violations found in it.
     pub(super) async fn check(&self, clients: &Clients<'_>) -> Vec<Failure> {
         let [points, tenant] = permanent();
         let target = match lock(&self.restored).len().is_multiple_of(2) {
@@ -89,7 +89,7 @@ async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
     }
 }
 
-/// A backup's id is its scheduled time, so it began no earlier.
+/// The time since the backup's scheduled time, which is its id. The backup began no earlier than that.
 fn age(backup: BackupId) -> Duration {
     let scheduled = SystemTime::UNIX_EPOCH + Duration::from_secs(backup.time().unix());
     scheduled.elapsed().unwrap_or_default()

@@ -43,10 +43,10 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
 /// Forms the cluster and creates the permanent collections.
 async fn prepare(world: &World) -> Result<(), Failure> {
     form(world).await?;
-    // Twenty samples a second would take a large share of a small machine.
+    // Sample less often: the default of twenty times a second would use much of a small machine's CPU.
     world.observer.sample_every(timing::STILL / 2);
     let (since, leader) = (world.timeline.now(), world.leader()?);
-    // The watcher would take the Initializing replicas of a new shard key for missing ones.
+    // Exempt `TENANTS` from the replica count check: a new shard key's Initializing replicas would count as missing.
     world.repairing.unpromised(TENANTS);
     world.create(&leader, POINTS, USUAL).await?;
     world.create_custom(&leader, TENANTS, REPLICAS).await?;
@@ -103,7 +103,7 @@ impl Run<'_> {
         violations.verdict()
     }
 
-    /// Returns the violations, or fails if the cluster is not repaired.
+    /// Injects one fault under load and returns the violations found. Fails if the cluster is not repaired.
     async fn one_fault(&self, number: usize, checks: &mut Checks) -> Result<Vec<Failure>, Failure> {
         let (world, clients) = (self.world, self.clients);
         let faults = faults::draw(world)?;
@@ -148,7 +148,7 @@ impl Run<'_> {
         Ok(findings.failures)
     }
 
-    /// Returns the seconds from the end of the faults until the cluster was repaired.
+    /// Injects the faults, and returns the seconds from their end until the cluster was repaired.
     async fn cause_and_repair(
         &self,
         faults: &[Fault],

@@ -15,7 +15,7 @@ use super::writers::Writers;
 use crate::world::points::rest::Target;
 
 const INTERVAL: Duration = Duration::from_millis(700);
-/// The points of a new collection or shard key.
+/// The ids of the points that are written to each new collection or shard key.
 const FILL: std::ops::Range<u64> = 0..20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -24,7 +24,7 @@ use crate::lock;
 use crate::world::World;
 
 pub(super) const PREFIX: &str = "upload_";
-/// The points in every uploaded snapshot.
+/// The ids of the points in every uploaded snapshot.
 const IDS: Range<u64> = 0..200;
 /// The uploaded points count as the first write in the history of their collection.
 const STAMP: Stamp = 0;
@@ -41,7 +41,7 @@ pub(super) struct Upload {
 pub(super) struct Snapshots<'c> {
     clients: &'c Clients<'c>,
     of_single_node: Vec<u8>,
-    /// The snapshot of an uploaded collection, until it is uploaded itself.
+    /// A snapshot taken on the cluster from a previously uploaded collection, kept for a later upload.
     of_cluster: Mutex<Option<Vec<u8>>>,
 }
 
@@ -55,7 +55,7 @@ impl<'c> Snapshots<'c> {
         })
     }
 
-    /// Does one step, at a random moment early in a fault.
+    /// Takes or uploads one snapshot, at a random moment early in a fault.
     pub(super) async fn run(&self, may_upload: bool, pause: &CancellationToken) -> Option<Upload> {
         let clients = self.clients;
         if !pace(pause, Duration::from_millis(rand::random_range(0..1500))).await {
@@ -79,7 +79,7 @@ impl<'c> Snapshots<'c> {
         if may_upload && rand::random() {
             return self.upload(node).await;
         }
-        // A snapshot under writes must not disturb them.
+        // Snapshot the collection that clients are writing to, which must not disturb their writes.
         if let Err(error) = self.take(&node, POINTS).await {
             clients
                 .world

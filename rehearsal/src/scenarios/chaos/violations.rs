@@ -10,7 +10,7 @@ const PRINTED: usize = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Violations {
-    /// Keyed by invariant, then by fault number.
+    /// The violation messages, by invariant and then by fault number.
     found: BTreeMap<String, BTreeMap<usize, Vec<String>>>,
 }
 

@@ -26,11 +26,11 @@ const BATCH: u64 = 400;
 const BATCH_RANGES: u64 = 4;
 /// The ids below this belong to the batches.
 const FIRST_ID: u64 = BATCH * BATCH_RANGES;
-/// Older single points are deleted, so that a check costs the same throughout a run.
+/// Number of individually written points to keep. Older ones are deleted, so that checks do not slow down over a run.
 const KEPT_POINTS: u64 = 300;
-/// Number of clients that send bursts.
+/// Number of clients that send bursts of simultaneous writes to one point.
 const CONTENDERS: usize = 3;
-/// Simultaneous writes of one point, through different nodes.
+/// Number of simultaneous writes to one point in a burst, each through a different node.
 const BURST: usize = 3;
 const BURST_INTERVAL: Duration = Duration::from_millis(300);
 const OPS: [Op; 6] = [
@@ -41,7 +41,7 @@ const OPS: [Op; 6] = [
     Op::SetPayload,
     Op::Delete,
 ];
-/// The shortest expires under ordinary load, the longest outlasts a failover.
+/// The request timeouts to choose from. The shortest expires under ordinary load; the longest outlasts a failover.
 const TIMEOUTS_MS: [u64; 4] = [40, 250, 1000, 3000];
 /// How long clients write directly to a node after it returns.
 const RETURNED: Duration = Duration::from_millis(1500);
@@ -49,7 +49,7 @@ const RETURNED: Duration = Duration::from_millis(1500);
 pub(super) struct Writers<'c> {
     clients: &'c Clients<'c>,
     next_id: AtomicU64,
-    /// The single points below this id are deleted.
+    /// The individually written points below this id have been deleted.
     expired: AtomicU64,
     batches: AtomicU64,
 }
@@ -70,7 +70,7 @@ impl<'c> Writers<'c> {
         id..id + 1
     }
 
-    /// Writes until `pause`, and then waits for the open requests.
+    /// Writes until `pause` is cancelled, and then waits for the requests in flight.
     pub(super) async fn run(&self, pause: &CancellationToken) {
         let contenders = (0..CONTENDERS).map(|_| self.contend(pause));
         join3(self.expire(), join_all(contenders), self.batches(pause)).await;
@@ -90,7 +90,7 @@ impl<'c> Writers<'c> {
                 ..PointWrite::new(target, ids.clone(), Op::Upsert)
             });
             let clients = self.clients;
-            // The history records the answers.
+            // The results can be ignored here, because `write_via` records them in the history.
             let _ = join(
                 clients.write_via(task, &first),
                 clients.write_via(task, &second),
@@ -153,7 +153,7 @@ impl<'c> Writers<'c> {
         self.clients.write(&nodes(self.clients.world), &write).await;
     }
 
-    /// Deletes old single points. An earlier check has seen each of them.
+    /// Deletes individually written points beyond the newest [`KEPT_POINTS`]. An earlier check has seen each of them.
     async fn expire(&self) {
         let end = self
             .next_id

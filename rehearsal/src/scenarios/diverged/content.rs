@@ -256,8 +256,8 @@ impl<'w> Shard<'w> {
         self.all_hold(&expected).await
     }
 
-    /// Waits until each replica holds these versions. A scan that was running during the damage finds only a
-    /// part of it, so the alarm can end once before that.
+    /// Waits until each replica holds these point versions. The alarm may clear once before that, because a comparison
+    /// that was running while the replicas were damaged finds only some of the differences.
     async fn until_repaired(&self, expected: &Versions) -> Result<(), Failure> {
         let mut ids: BTreeSet<u64> = POINTS.chain(expected.keys().copied()).collect();
         ids.retain(|id| !BUSY.contains(id));
@@ -300,7 +300,7 @@ impl<'w> Shard<'w> {
             json!({"strict_mode_config": {"enabled": false}}),
         );
         for task in &self.holders {
-            // Send it to every task: only the node that responds is known to have applied the change.
+            // Disable strict mode through every task: only the responding node is known to have applied the change.
             self.direct
                 .change(&host(task), COLLECTION, &unlimited)
                 .await?;
