@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(names.len(), ALL.len());
     }
 
-    /// `UPDATE_DOCS=1` regenerates the page.
+    /// `UPDATE_DOCS=1` regenerates `docs/events.md`.
     #[test]
     fn the_page_lists_every_event() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/events.md");

@@ -18,7 +18,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::config::{LogFormat, LogLevel};
 use crate::log::recent_events::Recent;
 
-/// The number of lines buffered while the log driver is blocked. Typical lines total well under 1 MiB.
+/// The number of lines buffered while the log driver is blocked. A full queue typically takes well under 1 MiB.
 const QUEUE: usize = 2048;
 
 static OUT: OnceLock<NonBlocking> = OnceLock::new();

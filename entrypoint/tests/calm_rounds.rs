@@ -273,7 +273,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> RequestCounts {
     {
         let mut world = world.lock().unwrap();
         world.nodes = nodes;
-        // The record as the controller leaves it after clearing an admission.
+        // The empty orders record that the controller leaves after clearing an admission.
         let orders = "entrypoint.orders".to_owned();
         world.keys.insert(orders, json!({"format": 1}));
         world.commit += 1;

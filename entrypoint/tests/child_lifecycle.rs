@@ -82,7 +82,7 @@ async fn the_cgroup_counter_distinguishes_an_oom_kill_from_other_kills() {
     }
 }
 
-/// The official image's script exits milliseconds after SIGTERM and interrupts Qdrant's flush. Ours must wait.
+/// The official image's script exits milliseconds after SIGTERM, interrupting Qdrant's flush. The entrypoint must wait.
 #[tokio::test]
 async fn a_stop_waits_for_the_flush() {
     let dir = tempfile::tempdir().unwrap();

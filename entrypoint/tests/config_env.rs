@@ -693,7 +693,7 @@ fn qdrant_defaults_apply_only_to_unset_variables() {
             ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", "1"),
             ("QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR", "1"),
             ("QDRANT__LOG_LEVEL", "INFO"),
-            // Our default for SHARD_NUMBER would take precedence over this, so it must be omitted.
+            // Our default for SHARD_NUMBER would override this setting, so that default must be omitted.
             ("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE", "1"),
             ("QDRANT__STORAGE__TEMP_PATH", "./storage/mine"),
         ]),

@@ -58,8 +58,8 @@ fn overview() -> Value {
     })
 }
 
-/// Serves the page as the control port does, and returns the overviews in order, repeating the last one. With no
-/// overviews, every request for one gets 401.
+/// Serves the page as the control port does, and returns the overviews in order, repeating the last. If `overviews` is
+/// empty, every request for an overview gets 401.
 async fn serve(overviews: Vec<Value>) -> SocketAddr {
     let asked = Arc::new(AtomicUsize::new(0));
     let answer = move |headers: HeaderMap| {

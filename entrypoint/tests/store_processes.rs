@@ -126,7 +126,7 @@ mod tests {
         if let Some(place) = place() {
             let store = DirectoryStore::new(place);
             wait_for_start();
-            // Write until the parent kills this process. The bound applies only if the parent fails to.
+            // Write until the parent kills this process. The loop bound is only a safeguard in case it never does.
             for n in 0..1_000_000 {
                 let value = value(n % 10);
                 store.put(&key("members/a.json"), value.as_bytes()).unwrap();

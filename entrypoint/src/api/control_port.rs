@@ -202,7 +202,7 @@ async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
     }
 }
 
-/// Returns whether this task is ready, and the reason. If the reconcile loop is stuck, its last decision is stale.
+/// Returns whether this task is ready, and the reason. A task whose reconcile loop is stuck is never ready.
 fn readiness(shared: &Shared) -> (bool, String) {
     let shared_status = shared.shared_status.borrow();
     match shared_status.is_alive(shared.liveness_timeout) {
@@ -269,7 +269,8 @@ async fn replica_loads(State(shared): State<Shared>, Json(request): Json<LoadReq
     }
 }
 
-/// Addresses are reused, so a request between tasks can reach a different peer than it names.
+/// Returns a 409 response unless this task runs `peer`. IP addresses are reused, so a request that is meant for another
+/// task's peer can arrive here.
 fn refuse_other_peer(shared: &Shared, peer: PeerId) -> Option<Response> {
     let is_other = shared.shared_status.borrow().status.peer_id != Some(peer);
     is_other.then(|| {

@@ -7,7 +7,8 @@ use qdrant_api::Client;
 
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 
-/// The number of canary names on record. An abandoned creation may still commit while a later canary runs.
+/// How many canary collection names are kept in the cluster metadata. Earlier names are needed because an abandoned
+/// create request may still commit during a later run.
 const REMEMBERED: usize = 16;
 
 /// Records in the cluster metadata that this collection is a canary.
@@ -32,7 +33,7 @@ pub(super) async fn clean(client: &Client) -> Result<()> {
 }
 
 /// Deletes a collection if it is provably a canary. If a user has written to it or aliased it, it is removed from the
-/// record instead, and is backed up and repaired like any other collection from then on.
+/// list of canaries instead, and is backed up and repaired like any other collection from then on.
 ///
 /// # Errors
 /// The reason why the collection was not deleted.

@@ -39,7 +39,7 @@ pub(crate) struct Canary {
     leadership: Leadership,
     /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
-    /// Whether this clone has run since this task became the leader.
+    /// Whether this instance has taken its first step since this task became the leader.
     started: bool,
 }
 
@@ -47,7 +47,7 @@ impl LeaderJob for Canary {
     async fn step(&mut self) -> Next {
         let mut due = self.due.lock().await;
         if !std::mem::replace(&mut self.started, true) {
-            // The outcome of an earlier term is outdated.
+            // Discard the canary result from an earlier term as leader, which is outdated.
             self.change(|last| *last = None);
             *due = self.next(self.clean().await);
         } else if *due <= Instant::now() {
@@ -55,10 +55,10 @@ impl LeaderJob for Canary {
             if clean && self.pause != Pause::Off {
                 self.run_scheduled().await;
             }
-            // A leftover collection would keep a dead peer in Raft, because the controller cannot see its replicas.
+            // Clean up again: the controller cannot see a canary collection, whose replicas keep a dead peer in Raft.
             *due = self.next(clean && self.clean().await);
         }
-        // Wake up early, because a manual run that leaves a collection behind moves `due` forward.
+        // Wake up early, because a manual run that leaves a collection behind makes the next step due sooner.
         Next::After(
             due.saturating_duration_since(Instant::now())
                 .min(CLEANUP_RETRY),
@@ -110,7 +110,7 @@ impl Canary {
         Instant::now() + pause
     }
 
-    /// Deletes the collections of interrupted runs. Returns whether none is left.
+    /// Deletes the collections of interrupted canary runs. Returns true if none remain.
     async fn clean(&self) -> bool {
         if pause::may_hold(&self.client).await {
             return false;
@@ -122,7 +122,7 @@ impl Canary {
         self.report_skipped(format!(
             "cannot clean up after an earlier canary run: {why:#}"
         ));
-        // The leftover blocks further runs. Unless something else blocks them too, count it as a failure for the alarm.
+        // A leftover collection blocks further runs. If nothing else blocks them, record a failure to raise the alarm.
         if self.check_preconditions().await.is_ok() {
             self.change(|last| *last = Some(Outcome::leftover(format!("{why:#}"), last.as_ref())));
         }
@@ -201,7 +201,7 @@ impl Canary {
         };
         may_begin(&input)?;
         input.paused = pause::may_hold(&self.client).await;
-        // If the limit cannot be read, the canary runs and reports what fails.
+        // If Qdrant's limit on collections cannot be read, run the canary anyway and let it report any failure.
         match self.client.free_collections().await {
             Ok(free) => input.free_collections = free,
             Err(error) => tracing::debug!("Collection limit unavailable: {}", log::chain(&error)),

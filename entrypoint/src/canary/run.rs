@@ -17,9 +17,9 @@ use super::{Outcome, Step, StepName, leftovers};
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 use crate::qdrant::other_qdrant::qdrant_of;
 
-/// A client would consider a slower response an outage.
+/// The timeout of a canary request. A client would consider a slower response an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// With more replicas, the run would mostly measure consensus rather than the nodes.
+/// The most replicas that a canary collection gets. With more, a run would mostly measure consensus, not the nodes.
 const MAX_REPLICAS: usize = 12;
 
 /// A peer and the client for its Qdrant.

@@ -16,10 +16,10 @@ use crate::backup::run::describe_incomplete;
 use crate::config::Config;
 use crate::store;
 
-/// Longer than a backup can run before the controller either finishes or abandons it.
+/// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A request is removed once its plan is in the store, but NFS caching can hide the plan from us for this long.
+/// How long NFS caching can hide a new backup plan, after the request for that backup has already been removed.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
 const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
                                or `set.given_up` in the leader's log for the reason";
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     wait: bool,
     json: bool,
 ) -> Result<()> {
-    // The task also reads the cluster metadata twice, so allow more than one commit timeout.
+    // The serving task also reads the cluster metadata twice, so allow more than one commit timeout.
     let answer = ControlPort(config)
         .request(Method::POST, "/v1/sets", Some(request), COMMIT * 2)
         .await?;
@@ -65,7 +65,7 @@ async fn wait_for_backup(config: &Config, record: &Record) -> Result<(BackupId, 
     let end = Instant::now() + WAIT_TIMEOUT;
     let (mut backup, mut gone, mut last_printed) = (None, None, String::new());
     loop {
-        // Read the request before the backups: it is removed only after its plan is in the store.
+        // Read the pending request before the backups: the request is removed only after the backup's plan is stored.
         let waits = port
             .request(Method::GET, "/v1/sets", EMPTY, COMMIT)
             .await
@@ -109,7 +109,7 @@ async fn wait_for_backup(config: &Config, record: &Record) -> Result<(BackupId, 
     }
 }
 
-/// Finds the backup that was planned for this request. Its timestamp is never earlier than the request's.
+/// Finds the backup that was planned for this request. The backup's timestamp is never earlier than the request's.
 async fn backup_for_request(
     backup_store: &BackupStore,
     record: &Record,

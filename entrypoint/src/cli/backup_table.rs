@@ -7,7 +7,7 @@ use planner::records::backup::VerificationLevel;
 
 use super::table;
 
-/// Wider than any row, so that no cell is wrapped.
+/// A table width that exceeds any row, so that no cell is wrapped.
 const UNWRAPPED: u16 = 1000;
 const MAX_REASONS: usize = 3;
 
@@ -64,8 +64,8 @@ fn state(backup: &KnownBackup) -> String {
     }
 }
 
-/// The highest level that every collection has passed. A failed test restore applies only to the Qdrant version that
-/// ran it, which this command does not know, so it does not show as a failure here.
+/// The highest verification level that every collection has passed. A failed test restore is not shown as a failure,
+/// because it applies only to the Qdrant version that ran it, and this command does not know the running version.
 fn verification(contents: &BackupContents) -> &'static str {
     let all = contents.collections.values();
     if all.clone().any(|one| one.failed) {
@@ -82,7 +82,7 @@ fn verification(contents: &BackupContents) -> &'static str {
 fn retention(decision: &RetentionDecision) -> String {
     match decision {
         RetentionDecision::Keep(reasons) => {
-            // Most reasons are repeated for each collection.
+            // Remove duplicates, because most reasons to keep a backup are repeated for each collection.
             let mut labels = Vec::new();
             for label in reasons.iter().map(keep_label) {
                 if labels.len() < MAX_REASONS && !labels.contains(&label) {

@@ -90,7 +90,7 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         ])),
         Command::Run => {
             let config = config()?;
-            // Without a command these variables select pass-through mode, which contradicts an explicit `run`.
+            // Without a command, `QDRANT_URI` or `QDRANT_BOOTSTRAP` selects pass-through mode, which contradicts `run`.
             if let Some(name) = passthrough::variable_set(variable) {
                 anyhow::bail!(InvalidConfig(vec![format!(
                     "{name} conflicts with `run`, which sets Qdrant's URI and bootstrap peer itself: remove {name}, or omit `run` to only supervise Qdrant"

@@ -14,8 +14,8 @@ use crate::log::recent_events::Line;
 use crate::runtime::status::Outcome;
 use crate::runtime::status::Status;
 
-/// Succeeds while the reconcile loop is running. Quorum loss, an unavailable store or a busy Qdrant never fail it,
-/// because ECS would kill the unhealthy task and delete its disk.
+/// The container health check, which succeeds while the reconcile loop is running. Quorum loss, an unavailable store or
+/// a busy Qdrant never fail the check, because ECS would kill the unhealthy task and delete its disk.
 pub(crate) async fn health(config: &Config) -> Result<()> {
     let (code, _) = ControlPort(config)
         .send(Method::GET, "/livez", EMPTY, QUICK)

@@ -42,7 +42,7 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
         newer_qdrant: args.newer_qdrant,
         dry_run: args.dry_run,
     };
-    // The task reads every backup, perhaps from a slow store.
+    // Use a long timeout: the serving task reads the metadata of every backup, perhaps from a slow store.
     let taken: Taken = parse(
         ControlPort(config)
             .request(Method::POST, ROUTE, Some(&ask), COMMIT * 8)
@@ -131,7 +131,7 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     lines
 }
 
-/// Waits for the job with this token, or for disaster recovery, and prints its progress.
+/// Waits for the manual restore with the token `job`, or for disaster recovery if `None`, and prints its progress.
 async fn wait_for_restore(config: &Config, job: Option<&Token>) -> Result<String> {
     let port = ControlPort(config);
     let mut last_printed = String::new();

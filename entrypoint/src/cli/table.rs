@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use comfy_table::{ContentArrangement, Table, presets};
 use planner::alarms::Severity;
 
-/// The width if the output is not a terminal. It still fits into an email or a ticket.
+/// The table width if the output is not a terminal. Such a table still fits into an email or a ticket.
 const DEFAULT_WIDTH: u16 = 120;
 /// Narrower tables would leave no room for text beside the first column.
 const MIN_WIDTH: u16 = 40;

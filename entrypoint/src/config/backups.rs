@@ -46,7 +46,7 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             }),
         }
     }
-    // A forgotten variable must not change the password to the public default.
+    // Require the new password, or forgetting it would switch the repository to the publicly known default password.
     if config.backup_password_previous.is_some()
         && config.backup_password.is_none()
         && config.backup_password_file.is_none()
@@ -57,7 +57,8 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             advice: "set the new password, or remove the previous one".into(),
         });
     }
-    // A task definition written for the first release may be rolled back to it, and that release reads only archives.
+    // The old variable name suggests a task definition from the first release. Default to archives, so that a rollback
+    // to that release can still read the backups.
     if reader.holds(SETS)
         && !reader.holds(vars::BACKUP_FORMAT.name)
         && config.backup_password.is_none()
@@ -83,7 +84,8 @@ fn password_in(path: &Path, also_set: Option<&str>) -> Result<Secret> {
     }
 }
 
-/// Consults only the mount table, because accessing the path could hang on an unresponsive file server.
+/// Whether `path` is on a network file system. Consults only the mount table, because accessing the path could hang on
+/// an unresponsive file server.
 fn is_on_network(path: &Path, mounts: &str) -> bool {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');

@@ -33,8 +33,8 @@ pub(super) struct Var<T: 'static> {
     pub(super) default: fn() -> T,
     /// Describes, for the documentation, how the default is derived from other values.
     pub(super) derived: Option<&'static str>,
-    /// Qdrant 1.19 treats an empty API key as unset (its `src/settings.rs:352`). Elsewhere an empty value is an
-    /// error, so that a template parameter that resolved to nothing does not silently select the default.
+    /// Whether an empty value counts as unset, as Qdrant 1.19 treats an empty API key (its `src/settings.rs:352`).
+    /// Otherwise an empty value is an error, so that an empty template parameter does not silently select the default.
     pub(super) empty_is_unset: bool,
     /// The description shown in the documentation.
     pub(super) doc: &'static str,

@@ -16,7 +16,7 @@ pub(super) struct Files(Option<Value>);
 pub(super) struct Found {
     /// The value as it would be written in an environment variable.
     pub(super) text: String,
-    /// The last file that sets it.
+    /// The last configuration file that contains the setting.
     pub(super) file: String,
 }
 

@@ -9,12 +9,12 @@ const MISTAKES: usize = 2;
 const SHORTEST: usize = 5;
 /// The conventional name of the API key in a client's environment.
 const CLIENT_API_KEY: &str = "QDRANT_API_KEY";
-/// Kubernetes sets these in every container if a service is named `qdrant`. They are not meant as Qdrant settings.
+/// Variables that Kubernetes sets in every container if a service is named `qdrant`. They are not Qdrant settings.
 const SET_BY_KUBERNETES: &[&str] = &["QDRANT_SERVICE_HOST"];
 
 macro_rules! settings {
     ($($name:ident)+) => {
-        /// All scalar settings.
+        /// The variable names of all of Qdrant's scalar settings.
         static KNOWN: &[&str] = &[$(concat!("QDRANT__", stringify!($name))),+];
     };
 }
@@ -95,7 +95,7 @@ pub(super) fn setting(name: &str) -> Option<&'static str> {
 pub(super) enum Meaning {
     /// A valid Qdrant setting, or a variable that is meant for another program.
     Fine,
-    /// A misspelling of this setting, which Qdrant would ignore.
+    /// A misspelling of the given setting. Qdrant would ignore the variable.
     Misspelt(&'static str),
     /// Not a setting of Qdrant 1.19, and not similar to one.
     Unknown,

@@ -58,7 +58,7 @@ pub(super) fn read<T: Value>(text: &str) -> Result<T> {
     })
 }
 
-/// Whether the text is a spelling of `false`. `0` is excluded, because these variables also accept numbers.
+/// Whether the text is a spelling of `false`. `0` is excluded, because variables that accept `off` also accept numbers.
 fn is_off(text: &str) -> bool {
     text != "0" && matches!(bool::parse(text), Ok(false))
 }
@@ -210,13 +210,13 @@ impl Value for Duration {
     const FORM: &'static str = "a duration with its unit, such as 250ms, 5s or 4m, at most 24h";
 
     fn parse(text: &str) -> Result<Self> {
-        // A bare number is refused by humantime except 0, which is the same in every unit.
+        // humantime rejects a number without a unit, except 0, which is the same in every unit.
         let read = |text: &str| match humantime::parse_duration(text) {
             Ok(duration) if duration > LONGEST => Err(anyhow!("longer than 24h")),
             Ok(duration) => Ok(duration),
             Err(_) => Err(anyhow!("not a duration")),
         };
-        // humantime reads `M` as months, which always exceeds the limit, so retry it as minutes.
+        // humantime reads `M` as months, which always exceeds 24 hours, so retry in lower case, where it means minutes.
         read(text).or_else(|problem| read(&text.to_ascii_lowercase()).map_err(|_| problem))
     }
 
@@ -239,7 +239,7 @@ impl Value for IpAddr {
         };
         match between(text) {
             Some(in_brackets) => in_brackets.map(Self::V6),
-            // Qdrant exits if it is given a host name (1.19, tonic/mod.rs:121), so translate this unambiguous one.
+            // Qdrant exits if it is given a host name (1.19, tonic/mod.rs:121), so translate `localhost` here.
             None if text.eq_ignore_ascii_case("localhost") => Ok(Ipv4Addr::LOCALHOST.into()),
             None => text.parse(),
         }
@@ -425,7 +425,7 @@ impl Value for Name {
 impl Value for Word {
     const KIND: &'static str = "string";
     const FORM: &'static str = "1 to 1024 printable ASCII characters without spaces";
-    // The store records the stack ID verbatim, so stripping quotes would make it look like another stack.
+    // The store records the stack ID verbatim, so an ID stripped of its quotes would look like another stack's.
     const QUOTES_COUNT: bool = true;
 
     fn parse(text: &str) -> Result<Self> {

@@ -45,10 +45,10 @@ impl QdrantSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum When {
     Always,
-    /// Peers authenticate with `api_key`, never with the alternate key, so enforcing internal authentication without
-    /// it would lock the peers out.
+    /// Only if `api_key` is set. Peers never authenticate with the alternate key, so enforcing internal authentication
+    /// without `api_key` would lock them out.
     WithApiKey,
-    /// Only if the user has not set this other variable, which our default would take precedence over.
+    /// Only if the user has not set the named variable, which our default would override.
     Without(&'static str),
 }
 
@@ -73,15 +73,15 @@ pub(super) struct Basis {
 }
 
 impl Basis {
-    /// Capped at the cluster size: a shard cannot have more replicas than there are tasks, and Qdrant never adds
-    /// the missing ones later.
+    /// The default replication factor. Unless the user set one, it is capped at the cluster size: a shard cannot have
+    /// more replicas than there are tasks, and Qdrant never adds the missing replicas later.
     fn factor(&self) -> u32 {
         self.factor
             .unwrap_or_else(|| self.min_replication_factor.min(self.cluster_size))
     }
 
-    /// One less than the replication factor, so that a dead replica does not block writes. Two are enough for an
-    /// acknowledged write to survive the loss of any one task.
+    /// The default write consistency factor: one less than the replication factor, so that a dead replica does not
+    /// block writes. Two replicas are enough for an acknowledged write to survive the loss of any one task.
     fn acknowledgements(&self) -> u32 {
         self.factor().saturating_sub(1).clamp(1, 2)
     }
@@ -113,7 +113,7 @@ impl Setting {
 /// `lib/segment/src/data_types/collection_defaults.rs` (defaults of collections),
 /// `lib/storage/src/content_manager/toc/temp_directories.rs` (temporary files).
 pub(super) static SETTINGS: &[Setting] = &[
-    // Qdrant ignores its cluster arguments without this. A single node also runs in distributed mode.
+    // Enables distributed mode, even for a single node. Without it Qdrant ignores its cluster arguments.
     Setting {
         name: "QDRANT__CLUSTER__ENABLED",
         value: Value::Text("true"),
@@ -143,20 +143,20 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("10"),
     },
-    // Otherwise the p2p port accepts unauthenticated requests, for example from another cluster's Qdrant after an IP
-    // address is reused.
+    // Without internal authentication the p2p port accepts any request, for example from another cluster's Qdrant after
+    // an IP address is reused.
     Setting {
         name: "QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH",
         value: Value::Text("true"),
         when: When::WithApiKey,
         usual: Some(""),
     },
-    // Otherwise Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in `tmp` of the
-    // snapshots directory. Qdrant clears that at startup, which would delete other tasks' files if it is shared.
+    // By default Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in `tmp` of the
+    // snapshots directory. Qdrant clears `tmp` at startup, which in a shared directory would delete other tasks' files.
     Setting {
         name: "QDRANT__STORAGE__TEMP_PATH",
-        // Qdrant already keeps temporary files here. Recovered shards are renamed into place, so this must be on the
-        // same file system as the data.
+        // Qdrant already keeps other temporary files in `tmp` of its storage. Recovered shards are renamed into place,
+        // so the temporary directory must be on the same file system as the data.
         value: Value::InStorage("tmp"),
         when: When::Always,
         usual: None,
@@ -182,8 +182,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("1"),
     },
-    // Qdrant defaults to the current number of peers, which varies during rolling updates. Two shards with three
-    // replicas each put one replica on each of six tasks.
+    // Qdrant's default shard count is the current number of peers, which varies during rolling updates. Two shards with
+    // three replicas each put one replica on each of six tasks.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
         value: Value::Number("2; 1 when `ENTRYPOINT_CLUSTER_SIZE` is 1", Basis::shards),

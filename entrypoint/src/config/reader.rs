@@ -21,8 +21,8 @@ use super::{
 
 /// Reads from one snapshot of the environment.
 pub(super) struct Reader {
-    /// Names of Qdrant settings are upper-cased here, because Qdrant ignores their case (crate `config` 0.15,
-    /// env.rs:269).
+    /// The environment variables. Names of Qdrant settings are upper-cased, because Qdrant ignores their case (crate
+    /// `config` 0.15, env.rs:269).
     entries: BTreeMap<OsString, OsString>,
     files: Files,
     declared: &'static [&'static dyn Declared],
@@ -108,7 +108,7 @@ impl Reader {
         value
     }
 
-    /// Applies a default that is derived from other variables, unless the variable is set under any name.
+    /// Applies a default that is derived from other variables, unless `var` is set under its current or its old name.
     pub(super) fn derive<T: Value>(&mut self, var: &Var<T>, field: &mut T, value: T) {
         if !self.holds(self.name_in_use(var).unwrap_or(var.name)) {
             self.settle(var.name, &value);
@@ -141,7 +141,7 @@ impl Reader {
         }
     }
 
-    /// Returns the variable's old name if only that is set, so that errors show the name that the user wrote.
+    /// Returns the variable's name as the user wrote it, current or old, for use in error messages.
     fn name_in_use<T: Value>(&self, var: &Var<T>) -> Result<&'static str, ConfigError> {
         let meaning = |name: &str| {
             let text = self.entries.get(OsStr::new(name))?.to_string_lossy();

@@ -219,7 +219,7 @@ impl Findings {
             },
             advice: advice.into(),
         };
-        // Older images ignored Qdrant's configuration files and accepted this setting, so an upgrade must not fail.
+        // Older images accepted any snapshots path in Qdrant's configuration files, so only warn: upgrades must work.
         match file.is_some() && var.name() == vars::QDRANT_SNAPSHOTS_PATH.name {
             true => self.warnings.push(error.to_string()),
             false => self.errors.push(error),

@@ -36,7 +36,7 @@ impl Key {
     /// Validates `text` as a key.
     ///
     /// # Errors
-    /// [`BadKey`] names the first rule that it breaks.
+    /// [`BadKey`] names the first rule that `text` breaks.
     pub fn new(text: impl AsRef<str>) -> Result<Self, BadKey> {
         let text = text.as_ref();
         check(text)?;
@@ -81,7 +81,7 @@ impl Prefix {
     /// Validates `text`, which must have no trailing slash, as a prefix.
     ///
     /// # Errors
-    /// [`BadKey`] names the first rule that it breaks.
+    /// [`BadKey`] names the first rule that `text` breaks.
     pub fn new(text: impl AsRef<str>) -> Result<Self, BadKey> {
         Key::new(text).map(|key| Self(key.0))
     }

@@ -25,7 +25,7 @@ impl Secret {
         &self.0
     }
 
-    /// Compares in constant time for given lengths, so that timing does not reveal how many leading characters match.
+    /// Compares the secret with `candidate` in constant time, so that timing does not reveal a matching prefix.
     pub fn matches(&self, candidate: &[u8]) -> bool {
         let own = self.0.as_bytes();
         let differing = own
@@ -206,18 +206,18 @@ pub enum QuorumRecoveryMode {
 /// What new tasks do after the total loss of a cluster that has backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreMode {
-    /// They bootstrap a new generation and restore the latest backup.
+    /// The new tasks bootstrap a new generation and restore the latest backup.
     Auto,
-    /// They raise an alarm and wait for an operator instead of bootstrapping.
+    /// The new tasks raise an alarm and wait for an operator instead of bootstrapping.
     Wait,
 }
 
 /// The minimum replication factor that the controller enforces on all collections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MinReplicationFactor {
-    /// Collections keep the factor that they were created with.
+    /// Collections keep the replication factor that they were created with.
     Off,
-    /// Collections with a lower factor are raised to this one.
+    /// The controller raises any lower replication factor to this value.
     Wanted(u32),
 }
 

@@ -15,17 +15,17 @@ use tracing_subscriber::layer::Context;
 /// The buffer holds `LINES` lines of about `LONGEST` bytes at most, which is roughly 256 KiB.
 const LINES: usize = 256;
 const LONGEST: usize = 1000;
-/// Large machine-readable fields, which appear only in the full log.
+/// Large machine-readable log fields, which are omitted from the buffered events.
 const LEFT_OUT: [&str; 2] = ["record", "plan"];
 
 /// A buffered log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
-    /// When it was logged, according to this task's clock.
+    /// When the event was logged, according to this task's clock.
     pub at: Timestamp,
     /// `INFO`, `WARN` or `ERROR`.
     pub level: String,
-    /// Its name in `docs/events.md`.
+    /// The event's name, as listed in `docs/events.md`.
     pub event: String,
     /// The message, followed by the other fields as `name=value`.
     pub text: String,

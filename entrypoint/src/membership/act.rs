@@ -1,5 +1,5 @@
-//! Executes the action that an iteration decided on. Every action is idempotent. Before a destructive action, the disk
-//! and the store are read again and checked with `planner::destruction`.
+//! Executes the action that an iteration of the reconcile loop decided on. Every action is idempotent. Before a
+//! destructive action, the disk and the store are read again and checked with `planner::destruction`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,7 +33,7 @@ pub(crate) struct RecoveryClaim<'a> {
     pub(crate) behind: &'a BTreeSet<PeerId>,
 }
 
-/// Why an action failed. The next iteration decides again.
+/// Why a membership action failed. The next iteration of the reconcile loop decides again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ActError {
     #[error(transparent)]
@@ -276,7 +276,7 @@ impl ActionRunner<'_> {
                         "Quorum recovery formed a new generation; the most recent changes to collections and aliases may be lost"
                     );
                 }
-                // The store has confirmed the outcome, so there is no need to wait for the next iteration.
+                // The store confirms that the generation is formed, so become a member now, not in the next iteration.
                 self.settle(&formed)
             }
             Some(_) => Err(ActError::Precondition(
@@ -298,8 +298,8 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Clears the restore flag permanently. That is safe because a finished restore is never reverted in the cluster
-    /// metadata.
+    /// Permanently clears the data label's flag for an unfinished restore. That is safe because the cluster metadata
+    /// never reverts a finished restore.
     fn restored(&self) -> Result<(), ActError> {
         let label = self.disk.observe()?.label;
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;

@@ -302,7 +302,7 @@ async fn an_abandoned_claim_cannot_be_formed() {
     let mut fixture = Fixture::new().await;
     fixture.act(claim()).await.unwrap();
     fixture.other().abandon(1, "too slow").await.unwrap();
-    // Forming fails both because the claim is abandoned and because Qdrant is not running.
+    // Forming the generation fails both because the claim is abandoned and because Qdrant is not running.
     assert!(fixture.act(Action::Form).await.is_err());
     let ours = fixture.label().unwrap().generation;
     let other = ClusterIdentity {
@@ -407,7 +407,7 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
     assert_eq!(fixture.label().unwrap().held, Some(held));
     other.abandon(2, "too slow").await.unwrap();
-    // Starting Qdrant fails in this test, but the hold is removed before that.
+    // Starting Qdrant fails in this test, but the hold mark is removed from the data label before that.
     let failed = fixture.act(Action::StartMember).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
     assert_eq!(fixture.label().unwrap().held, None);

@@ -20,7 +20,7 @@ use crate::qdrant::Start;
 /// How long Qdrant waits for a replica drop to be applied. The request timeout is slightly longer.
 const APPLY_SECS: u64 = 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
-/// Limits the replicas dropped per iteration, so that the reconcile loop stays responsive.
+/// Limits the replicas dropped per reconcile iteration, so that the loop stays responsive.
 const MAX_DROPS: usize = 32;
 
 impl ActionRunner<'_> {
@@ -80,8 +80,8 @@ impl ActionRunner<'_> {
         Ok(self.qdrant.start(Start::Reinit).await?)
     }
 
-    /// Stops Qdrant for another task's recovery claim. The hold is recorded on disk first, so that it survives a
-    /// restart of the entrypoint.
+    /// Stops Qdrant because another task has claimed a quorum recovery. First writes a hold mark to the data label, so
+    /// that Qdrant stays stopped if the entrypoint restarts.
     pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
         let mut label = self.disk.observe()?.label;
         let label = label
@@ -103,7 +103,7 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Removes the hold that `stop_for_claim` recorded, if any, before Qdrant is restarted.
+    /// Removes the hold mark that `stop_for_claim` wrote to the data label, if any, before Qdrant is restarted.
     pub(crate) async fn clear_hold(&mut self, seen: &Observation) -> Result<(), ActError> {
         if seen.disk.label.as_ref().is_none_or(|s| s.held.is_none()) {
             return Ok(());
@@ -158,7 +158,7 @@ impl ActionRunner<'_> {
             let recovery_claim = label.recovery_claim.as_ref().map(|mark| mark.commit);
             let mark = RejoinMark {
                 left: left.collect(),
-                // An earlier attempt has reset the Raft state, so its commit index no longer describes the data.
+                // Prefer a commit index saved earlier: after a Raft reset, the index on disk does not reflect the data.
                 commit: recovery_claim.or_else(|| earlier.map_or(disk.commit, |mark| mark.commit)),
             };
             self.disk.write_label(&DataLabel {
@@ -177,8 +177,8 @@ impl ActionRunner<'_> {
         Ok(self.qdrant.start(Start::Rejoin { uri }).await?)
     }
 
-    /// Drops the local replicas that a settled member also holds, then completes the rejoin. Qdrant reports a rejoining
-    /// peer's replicas as Active even if they have missed writes.
+    /// Drops the local replicas of shards that an up-to-date member (`settled`) also holds, then completes the rejoin.
+    /// Qdrant reports a rejoining peer's replicas as Active even if they have missed writes.
     pub(crate) async fn rejoined(
         &mut self,
         formed: &ClusterIdentity,
@@ -215,7 +215,7 @@ impl ActionRunner<'_> {
     }
 }
 
-/// Returns the shards that are Active both locally and on a settled member.
+/// Returns the shards that are Active both locally and on one of the up-to-date members in `settled`.
 fn shards_to_drop(replicas: &CollectionCluster, settled: &BTreeSet<PeerId>) -> Vec<u32> {
     let elsewhere = |shard: u32| -> BTreeSet<PeerId> {
         replicas

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use tokio_util::task::AbortOnDropHandle;
 
-/// Cheap, and far below half of any reasonable loss timeout.
+/// How often the async timer checks for a freeze: far below half of any reasonable loss timeout, and still cheap.
 const TICK: Duration = Duration::from_millis(250);
-/// The dedicated thread's tick. Ordinary scheduling delays are far shorter than a freeze that matters.
+/// How often the dedicated thread checks for a freeze. Ordinary scheduling delays are far shorter than a long freeze.
 const THREAD_TICK: Duration = Duration::from_millis(20);
 
 /// The freeze detector for this process.
@@ -83,7 +83,7 @@ mod tests {
     #[tokio::test]
     async fn a_blocked_runtime_counts_as_a_freeze_and_waiting_does_not() {
         let watch = Wakefulness::watch(Duration::MAX, || {}).unwrap();
-        // A busy machine can stall any one wait, but not all of them.
+        // On a busy machine any single sleep can overrun, so retry until one does not.
         let mut waited = Duration::MAX;
         for _ in 0..20 {
             tokio::time::sleep(TICK * 3).await;

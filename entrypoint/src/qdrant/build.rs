@@ -101,7 +101,7 @@ pub struct Build {
     pub version: String,
     /// The names of this project's patches that the binary contains.
     pub patches: BTreeSet<String>,
-    /// A hash over the text of all its patches; `None` for an unpatched Qdrant.
+    /// A hash over the text of all the binary's patches; `None` for an unpatched Qdrant.
     pub fingerprint: Option<String>,
 }
 
@@ -144,7 +144,7 @@ impl Build {
         if version.is_empty() || version.contains(' ') {
             return Err(unexpected());
         }
-        // Other builds may print their own text in parentheses.
+        // Qdrant builds from other sources may print unrelated text in parentheses.
         let Some(patched) = patched.and_then(|more| more.strip_prefix(PATCHES_PREFIX)) else {
             return Ok(Self {
                 version: version.to_owned(),

@@ -14,11 +14,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::log::chain;
 
-/// How long an iteration waits for a reading. A slower reading is picked up by a later iteration.
+/// How long a reconcile iteration waits for an inspection of Qdrant. A later iteration picks up a slower result.
 const WAIT: Duration = Duration::from_millis(100);
-/// The longer wait for a process's first reading, which shows whether it can serve at all.
+/// The longer wait for the first inspection of a new Qdrant process, which shows whether it can serve at all.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
-/// The delay after a reading is this multiple of its duration, to limit the load on Qdrant.
+/// The delay after an inspection is this multiple of the time that it took, to limit the load on Qdrant.
 const PAUSE_FACTOR: u32 = 20;
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
@@ -34,21 +34,21 @@ struct Reading {
 pub(super) struct Inspector {
     running: Option<AbortOnDropHandle<(Result<Reading, qdrant_api::Error>, Duration)>>,
     latest: Option<Reading>,
-    /// Why the last reading failed.
+    /// Why the last inspection failed.
     failure: Option<String>,
     next: Option<Instant>,
-    /// Forces the next reading even if the commit index has not changed.
+    /// Forces another inspection even if the commit index has not changed.
     stale: bool,
-    /// Values from the previous iteration's `/cluster` response.
+    /// The number of pending Raft operations in the previous iteration's `/cluster` response.
     pending: u64,
     applied: Option<u64>,
 }
 
 impl Inspector {
-    /// Records this iteration's `/cluster` response, and starts a reading if the state may have changed.
+    /// Records this iteration's `/cluster` response, and starts an inspection if replica states may have changed.
     pub(super) async fn observe(&mut self, client: &Client, info: &ClusterInfo) {
-        // Qdrant reports an index just before it counts the entry as pending, so an index is known
-        // to be applied only when two iterations see it.
+        // Qdrant reports a new commit index just before it counts the entry as pending, so an index is known to be
+        // applied only when two consecutive iterations see it.
         let applied = applied(info);
         let stable = applied.filter(|_| self.applied == applied);
         (self.pending, self.applied) = (info.raft.pending_operations, applied);
@@ -82,7 +82,7 @@ impl Inspector {
         self.latest = reading.ok().or(self.latest.take());
     }
 
-    /// Forces a new reading, because a Raft snapshot can change replica states without changing the commit index.
+    /// Forces a new inspection, because a Raft snapshot can change replica states without changing the commit index.
     pub(super) fn invalidate(&mut self) {
         self.stale = true;
     }
@@ -113,7 +113,7 @@ fn applied(info: &ClusterInfo) -> Option<u64> {
     (info.raft.pending_operations == 0).then_some(info.raft.commit)
 }
 
-/// `before` is the index that was applied before the reading.
+/// Inspects the local Qdrant. `before` is the Raft index that was known to be applied beforehand.
 async fn read(
     client: &Client,
     peer: u64,
@@ -152,7 +152,7 @@ impl Reading {
     }
 }
 
-/// Tasks of different versions compare this digest, so its input format must never change.
+/// Hashes the replica states. Tasks of different versions compare the digest, so its input format must never change.
 fn digest(node: &NodeInspection) -> String {
     let mut hash = Sha256::new();
     for (name, shards) in &node.replicas {

@@ -20,10 +20,11 @@ use serde_json::Value;
 /// Longer than Qdrant's own timeout for a commit.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Proves that a peer is a member of a generation.
+/// The key of the cluster identity, which proves that a peer is a member of a generation.
 pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
     MetadataKey::plain(CLUSTER_IDENTITY_KEY);
-/// The controller's permissions. They share one record, so that only one admission and one drain can be active.
+/// The admissions and drains that the controller has granted. They share one record, so that only one of each can be
+/// active.
 pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
 /// The shards that have lost their last replica.
 pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");
@@ -85,7 +86,7 @@ impl<T> MetadataKey<T> {
         }
     }
 
-    /// Returns when the deletion is committed.
+    /// Deletes the key, and returns once Raft has committed the deletion.
     pub(crate) async fn delete(&self, client: &Client) -> Result<(), MetadataError> {
         let client = client.with_timeout(COMMIT_TIMEOUT);
         Ok(client
@@ -132,7 +133,7 @@ impl<T: DeserializeOwned + Default> MetadataKey<T> {
 }
 
 impl<T: Serialize> MetadataKey<T> {
-    /// Returns when the record is committed, or after [`COMMIT_TIMEOUT`].
+    /// Writes the record, and returns once Raft has committed it or [`COMMIT_TIMEOUT`] has passed.
     pub(crate) async fn write(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
         self.write_in_time(&client.with_timeout(COMMIT_TIMEOUT), record)
             .await

@@ -109,7 +109,7 @@ fn scheme(secure: bool) -> &'static str {
 #[derive(Debug)]
 pub(crate) struct Qdrant {
     start: Program,
-    /// `Err` if the binary has not been identified.
+    /// The binary's version and patches, or `Err` if they have not been determined.
     build: anyhow::Result<Build>,
     endpoint: Endpoint,
     client: Client,
@@ -126,16 +126,16 @@ pub(crate) struct Qdrant {
     recovering: bool,
     /// The generation began with a restore, so Qdrant must be allowed to recover snapshots from URLs.
     restoring: bool,
-    /// The error, while Qdrant rejects this task's API key.
+    /// Qdrant's error message, for as long as it rejects this task's API key.
     key_rejected: Option<String>,
-    /// The error, if Qdrant was not started because its TLS setting differs from the cluster's.
+    /// The error message if Qdrant was not started because its TLS setting differs from the cluster's.
     mixed: Option<String>,
     wants_mixed_tls: bool,
-    /// The URI of a peer that this one could not communicate with because of its TLS setting.
+    /// The URI of a peer whose TLS setting is incompatible with the local Qdrant's.
     unreachable: Option<String>,
     last_exit: Option<Exit>,
     last: Option<ClusterInfo>,
-    /// The commit index and the time at which the cluster metadata last held no controller permissions.
+    /// The commit index and the time at which the cluster metadata was last seen to hold no admission or drain.
     no_orders_at: Option<(u64, Instant)>,
     ready: ReadyWatch,
     cluster_identity: Option<ClusterIdentity>,
@@ -257,7 +257,7 @@ impl Qdrant {
         &self.client
     }
 
-    /// Sets whether the generation that Qdrant will be started for began with a restore.
+    /// Sets whether the cluster generation began with a restore, which affects the next start of Qdrant.
     pub(crate) fn expect_restore(&mut self, restoring: bool) {
         self.restoring = restoring;
     }
@@ -267,7 +267,7 @@ impl Qdrant {
         self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
-    /// Whether Qdrant acknowledges a write only once every replica that Raft lists has it.
+    /// Whether Qdrant acknowledges a write only after it has reached every replica that Raft lists.
     pub(crate) fn has_write_fence(&self) -> bool {
         self.has_patch("write-fence")
     }

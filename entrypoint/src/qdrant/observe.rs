@@ -17,8 +17,8 @@ use crate::log::observed;
 const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 
 impl Qdrant {
-    /// Checks the process, then queries its REST API. `restoring` is the data label if this task has not yet seen its
-    /// generation's restore finish.
+    /// Checks the Qdrant process, then queries its REST API. `restoring` is this task's data label, passed only while
+    /// the restore that began its generation is not known to be finished.
     pub(crate) async fn observe(
         &mut self,
         probe_commit: bool,
@@ -106,8 +106,8 @@ impl Qdrant {
         self.inspector.invalidate();
     }
 
-    /// Reads the cluster identity from the local cluster metadata. Once complete, it is cached: only its restore state
-    /// can still change, and that is read separately.
+    /// Reads the cluster identity from the local cluster metadata. A complete identity is cached: only its restore
+    /// state can still change, and that is read separately.
     async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
         if let Some(cluster_identity) = &self.cluster_identity
             && cluster_identity.complete
@@ -123,8 +123,8 @@ impl Qdrant {
         observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
     }
 
-    /// Reads the controller's permissions. An empty record is cached while the commit index is unchanged, but only once
-    /// that index was seen twice: Qdrant reports an index just before it counts the operation as pending.
+    /// Reads the controller's admissions and drains. An empty record is cached while the commit index is unchanged, but
+    /// only once that index was seen twice: Qdrant reports an index just before it counts the operation as pending.
     async fn orders(&mut self, info: &ClusterInfo) -> Observed<ControllerOrders> {
         let applied =
             |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);

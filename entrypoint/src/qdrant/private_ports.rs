@@ -50,7 +50,7 @@ pub(super) struct ClosedClientPorts {
 
 impl ClosedClientPorts {
     pub(super) fn find() -> std::io::Result<Self> {
-        // Qdrant binds the same address for peers and clients, so it cannot be loopback.
+        // Bind all interfaces: Qdrant uses one listen address for peers and clients, and peers cannot reach loopback.
         let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0));
         let (http, grpc) = (bind()?, bind()?);
         Ok(Self {

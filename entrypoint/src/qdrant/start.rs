@@ -13,7 +13,7 @@ use super::{Endpoint, Qdrant, QdrantError, env};
 use crate::events;
 
 /// Allows a Qdrant with the `no-accidental-founder` patch to bootstrap a cluster from an empty disk. An unpatched
-/// Qdrant ignores the variable and always does so.
+/// Qdrant ignores the variable and needs no permission to bootstrap.
 pub(crate) const FOUNDER: &str = "QDRANT_FOUNDER";
 
 /// A restore needs this setting, because Qdrant downloads the snapshots from the entrypoint.
@@ -42,7 +42,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Qdrant resets its Raft state on every start with `--reinit` (docs/qdrant.md).
+    /// Whether this mode passes `--reinit`, which makes Qdrant reset its Raft state on every start (docs/qdrant.md).
     fn reinit(self) -> bool {
         matches!(self, Self::Reinit | Self::Rejoin { .. })
     }

@@ -22,7 +22,7 @@ struct Inner {
     wakes: u64,
 }
 
-/// The number of freezes that had been detected when a decision was made.
+/// The number of process freezes detected so far, used to recognize a decision that predates the latest freeze.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wakes(u64);
 
@@ -59,12 +59,13 @@ impl Suspension {
         let _gone = suspended.wait_for(|suspended| *suspended).await;
     }
 
-    /// Read this before the freeze durations that a decision is based on, and pass it to [`Self::decided`].
+    /// Returns the number of process freezes so far. Call this before reading the freeze durations for a decision, and
+    /// pass the result to [`Self::decided`].
     pub(crate) fn wakes(&self) -> Wakes {
         Wakes(self.inner().wakes)
     }
 
-    /// Suspends Qdrant after a freeze, and invalidates all decisions made before it.
+    /// Suspends Qdrant after this process was frozen, and invalidates any earlier decision to resume Qdrant.
     pub(crate) fn woken(&self) {
         let mut inner = self.inner();
         inner.wakes += 1;
@@ -74,7 +75,7 @@ impl Suspension {
         );
     }
 
-    /// Applies a decision. Qdrant resumes only if no freeze has occurred since `wakes` was read.
+    /// Suspends or resumes Qdrant. It resumes only if no freeze has occurred since `wakes` was read.
     pub(crate) fn decided(&self, suspend: bool, wakes: Wakes) {
         let inner = self.inner();
         if suspend {

@@ -6,8 +6,8 @@ use planner::records::{FORMAT, PROBE_KEY};
 use qdrant_api::{Client, Error, Readiness};
 use tokio::task::JoinHandle;
 
-/// Longer than an election (2 to 4 s), but shorter than Qdrant's own 10 s timeout, after which the result would be
-/// outdated (docs/qdrant.md).
+/// The timeout of a test write: longer than an election (2 to 4 s), but shorter than Qdrant's own 10 s timeout, after
+/// which the result would be outdated (docs/qdrant.md).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for `/readyz`. Each request advances Qdrant's readiness check by one step, and blocks for half a second
 /// if Qdrant is not ready (v1.19.0, `src/common/health.rs`), so retrying is faster than waiting.
@@ -17,7 +17,7 @@ const READY_PAUSE: Duration = Duration::from_millis(25);
 /// The delay after a successful test write. A failed one is retried immediately.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
 
-/// Polls `/readyz` in the background until it returns 200, which Qdrant never reverts (docs/qdrant.md).
+/// Polls Qdrant's `/readyz` in the background until it returns 200. A ready Qdrant stays ready (docs/qdrant.md).
 #[derive(Debug, Default)]
 pub(super) struct ReadyWatch {
     polling: Option<JoinHandle<()>>,
@@ -72,7 +72,7 @@ impl CommitProbe {
             && task.is_finished()
         {
             let task = self.running.take()?;
-            // The task has finished, so its result is available without waiting.
+            // The tokio task has finished, so its result is available without waiting.
             let committed = futures::FutureExt::now_or_never(task).and_then(Result::ok)?;
             self.last = Some((committed, Instant::now()));
         }

@@ -59,15 +59,15 @@ pub(crate) async fn carry_out(
         RepairAction::RemovePeer { peer } | RepairAction::RemoveLearner { peer } => {
             client.remove_peer(peer.0, false, APPLY_SECS).await
         }
-        // Qdrant removes a peer with replicas only by force. Each of them exists elsewhere or is recorded as lost.
+        // Qdrant removes a peer that has replicas only by force. Its shards exist elsewhere or are recorded as lost.
         RepairAction::RemoveLostPeer { peer } | RepairAction::ForgetUnlisted { peer } => {
             client.remove_peer(peer.0, true, APPLY_SECS).await
         }
         RepairAction::Replicate { shard, from, to } => {
             let route = route(shard.shard, *from, *to);
             let existing = view.shard(shard).and_then(|shard| shard.replicas.get(to));
-            // An Active target is being replaced because it misses writes, so it needs a full transfer, not a WAL
-            // delta.
+            // A target that is already Active is being replaced because it has missed writes, so it needs a full
+            // transfer, not a WAL delta.
             let complete = existing.is_some_and(Replica::is_active);
             let method =
                 method_for(view, *from, *to).or(complete.then_some(TransferMethod::Snapshot));
@@ -125,7 +125,7 @@ pub(crate) async fn carry_out(
     Ok(done?)
 }
 
-/// Permissions are written through Raft, so a controller without quorum cannot grant any.
+/// Writes admissions and drains through Raft, so that a controller without quorum cannot grant any.
 async fn write_orders(client: &Client, mut orders: ControllerOrders) -> Result<(), MetadataError> {
     orders.format = FORMAT;
     metadata::ORDERS.write(client, &orders).await

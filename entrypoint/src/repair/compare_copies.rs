@@ -1,4 +1,4 @@
-//! Compares the clocks of all replicas at intervals, and reports those that are missing writes.
+//! Periodically compares the write clocks of all replicas, and reports the replicas that are missing writes.
 //!
 //! Clocks are cheap to read, so this finds a missed write long before [`content`](super::content) does. The
 //! loop runs separately from the controller and waits while a repair is in progress.
@@ -17,19 +17,19 @@ use crate::events;
 use crate::qdrant::other_qdrant::{peer_port_of, qdrant_of};
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 
-/// The delay between two count requests.
+/// The delay between two requests for a replica's point count.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Requests that a node serves from memory are spaced by [`PAUSE`] divided by this.
+/// Clock requests, which a node serves from memory, are spaced by [`PAUSE`] divided by this number.
 const SHORT_PAUSE: u32 = 10;
-/// The shorter interval that applies after a repair and while a difference is unconfirmed. Until the next comparison,
-/// the controller may transfer from the wrong replica.
+/// The shorter interval between comparisons after a repair and while a difference is unconfirmed. Until the next
+/// comparison, the controller may pick a replica that is missing writes as a transfer source.
 pub(super) const SOON: Duration = Duration::from_secs(30);
-/// In an idle cluster, the delay before each collection after the first [`FEW`].
+/// In an idle cluster, the delay before comparing each collection after the first [`FEW`].
 pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
 pub(super) const FEW: usize = 20;
 /// The number of comparisons that it takes to detect a difference.
 const RUNS_TO_DETECT: u32 = 2;
-/// Qdrant collects the ids of all points to count them exactly, so larger replicas are only estimated.
+/// Replicas with more points than this are only estimated, because Qdrant collects all point ids for an exact count.
 const EXACT_LIMIT: u64 = 2_000_000;
 
 /// The leader job that compares the replicas' clocks.
@@ -39,10 +39,10 @@ pub(crate) struct Comparer {
     pause: Duration,
     findings: Findings,
     leadership: Leadership,
-    /// Qdrant repeats an interrupted write by itself (patch `ordered-writes`).
+    /// Whether Qdrant retries an interrupted write by itself (patch `ordered-writes`).
     ordered_writes: bool,
     divergence: Divergence,
-    /// The number of upcoming comparisons that use the shorter interval.
+    /// The number of upcoming comparisons that use the shorter interval, [`SOON`].
     soon: u32,
 }
 
@@ -163,7 +163,7 @@ impl Comparer {
         self.divergence.keep(exists);
     }
 
-    /// Returns the newest tick of every writer on every replica, or `None` if a replica does not respond.
+    /// Returns each replica's latest clock tick for every writing peer, or `None` if a replica does not respond.
     async fn ticks(
         &self,
         shard: &ShardRef,
@@ -235,7 +235,7 @@ impl LeaderJob for Comparer {
     }
 }
 
-/// Reads the ticks of one replica. `client` is for the internal port of the replica's peer.
+/// Reads the clock ticks of one replica. `client` connects to the internal port of the replica's peer.
 pub(super) async fn ticks_of(
     client: &Client,
     shard: &ShardRef,

@@ -25,9 +25,9 @@ struct MockState {
     counts: [u64; 3],
     /// The state of the third node's replica, as all nodes report it.
     last_state: &'static str,
-    /// The newest tick of the only writer on each node.
+    /// The latest clock tick on each node. There is only one writer.
     ticks: [u8; 3],
-    /// How many counts were requested.
+    /// The number of point count requests received.
     counted: usize,
 }
 

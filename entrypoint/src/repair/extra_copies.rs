@@ -24,7 +24,7 @@ pub(crate) struct Extra {
     recorded: Vec<Entry>,
 }
 
-/// The stored count for one shard.
+/// The stored number of extra replicas of one shard.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     #[serde(flatten)]
@@ -33,8 +33,8 @@ struct Entry {
 }
 
 impl Extra {
-    /// Loads the counts that previous leaders have stored. An invalid record is ignored, since that only wastes disk
-    /// space.
+    /// Loads the extra replica counts that previous leaders have stored. An invalid record is ignored, because keeping
+    /// extra replicas only wastes disk space.
     ///
     /// # Errors
     /// The local Qdrant does not respond.
@@ -63,7 +63,7 @@ impl Extra {
         })
     }
 
-    /// Updates the counts from the comparison results and the current replicas, and adds them to `view`.
+    /// Updates the extra replica counts from the comparison results and the current replicas, and adds them to `view`.
     pub(crate) fn observe(
         &mut self,
         found: &BTreeMap<ShardRef, ComparedReplicas>,
@@ -80,17 +80,17 @@ impl Extra {
         }
     }
 
-    /// Adds the counts to `view`, for the planner and the precondition checks.
+    /// Adds the extra replica counts to `view`, for the planner and the precondition checks.
     pub(crate) fn mark(&self, view: &mut ClusterView) {
         view.service.extra.clone_from(&self.copies);
     }
 
-    /// Updates the counts for an action that was sent to Qdrant, based on `view`.
+    /// Updates the extra replica counts for an action that was decided on `view` and sent to Qdrant.
     pub(crate) fn begun(&mut self, view: &ClusterView, action: &RepairAction) {
         extra_copies::begun(&mut self.copies, view, action);
     }
 
-    /// Stores the counts in the cluster metadata if they have changed.
+    /// Stores the extra replica counts in the cluster metadata if they have changed.
     ///
     /// # Errors
     /// The write to the local Qdrant failed or timed out.

@@ -14,7 +14,7 @@ use crate::runtime::status::SharedStatus;
 /// For each shard, a description of how its replicas differ.
 pub(super) type Differences = BTreeMap<ShardRef, String>;
 
-/// Shared by both comparisons.
+/// The differences between replicas that the clock comparison and the content comparison have found.
 #[derive(Clone)]
 pub(crate) struct Findings {
     pub(super) shared_status: channel::Sender<SharedStatus>,
@@ -41,7 +41,7 @@ impl Findings {
         self.update(|current| (current.suspect, current.behind) = (suspect, behind));
     }
 
-    /// Replaces the finding about one shard's content, and logs a change.
+    /// Sets or clears the known content difference between a shard's replicas, and logs any change.
     pub(super) fn content(&self, shard: &ShardRef, difference: Option<String>) {
         self.update(|current| match difference {
             Some(text) if current.content.get(shard) == Some(&text) => {}
@@ -62,13 +62,13 @@ impl Findings {
         });
     }
 
-    /// Drops the finding about a shard that this task no longer compares.
+    /// Forgets the content difference of a shard that this task no longer compares.
     pub(super) fn forget_content(&self, shard: &ShardRef) {
         self.update(|current| drop(current.content.remove(shard)));
     }
 
-    /// Queues replica marks for the controller's next iteration. They replace marks that are still queued, unless those
-    /// report missing writes.
+    /// Queues for the controller which replicas of a shard are missing data. The new result replaces a queued one,
+    /// except that it cannot weaken a queued report of missing writes.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.shared_status.send_if_modified(|shared_status| {
             let pending = shared_status

@@ -13,15 +13,15 @@ use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{Purpose, RepairAction};
 
-/// The maximum time for which the other collections are not read.
+/// How long the controller may read only the collections in focus before it reads all collections again.
 const MAX_DURATION: Duration = Duration::from_secs(10);
 
-/// The collections that last received replicas, and the time since which the others have not been read.
+/// The collections that last received replicas, and the time since which no other collection has been read.
 #[derive(Debug, Default)]
 pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
 
 impl Focus {
-    /// Sets the focus for the upcoming `changes`. `collections` is the number of collections in the cluster.
+    /// Limits reads to the collections that `changes` add replicas to. `collections` is the cluster's collection count.
     pub(super) fn on(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
         let added_to = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
             // This transfer overwrites an existing replica.
@@ -34,7 +34,7 @@ impl Focus {
         self.0 = names.filter(|_| collections > FEW).zip(Some(since));
     }
 
-    /// Ends the focus if it has expired or no change is in progress (`busy`), and returns whether it did.
+    /// Ends the restriction on reads if it has expired or the controller is not `busy`. Returns whether it ended.
     pub(super) fn should_end(&mut self, now: Instant, busy: bool) -> bool {
         self.0
             .take_if(|(_, since)| !busy || now - *since > MAX_DURATION)

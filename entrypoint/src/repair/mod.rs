@@ -71,9 +71,9 @@ pub(crate) struct Controller {
     memory: ControllerMemory,
     concerns: Concerns,
     timers: Timers,
-    /// Loaded from the cluster metadata at the start of each term.
+    /// The replicas that are missing data, loaded from the cluster metadata at the start of each term.
     incomplete: Option<Incomplete>,
-    /// Loaded from the cluster metadata at the start of each term.
+    /// The counts of extra replicas, loaded from the cluster metadata at the start of each term.
     extra: Option<Extra>,
     sizes: Sizes,
     recoveries: UserRecoveries,
@@ -208,9 +208,9 @@ impl Controller {
         context: &LeaderContext,
         step: Duration,
     ) -> Result<(ClusterView, Timers), SurveyError> {
-        // The decision to replace a hung task is not rechecked, so it needs a full read.
+        // The decision to replace a hung task is not rechecked later, so read all collections while a peer is hung.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
-        // Qdrant may start a transfer from an incomplete replica on its own, which must not go unnoticed.
+        // Also read all while any replica is incomplete: Qdrant may start a transfer from that replica on its own.
         let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
         let focus = self.focus.names();
         let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
@@ -351,7 +351,7 @@ impl Controller {
             report: plan.report.clone(),
             at: Timestamp::now(),
         };
-        // A removed node quarantines its data based on this flag, so it must come from a full read.
+        // A removed node quarantines its data based on `complete`, so only a read of all collections may set it.
         let complete = plan.report.is_complete() && self.focus.names().is_none();
         self.show(page, plan.actions.is_empty(), complete, Some(cluster));
     }

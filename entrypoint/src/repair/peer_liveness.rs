@@ -1,4 +1,4 @@
-//! Tracks the liveness of each peer. Every member does this, so that a new leader has it at once.
+//! Tracks the liveness of each peer. Every member does this, so that a new leader immediately knows which are dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

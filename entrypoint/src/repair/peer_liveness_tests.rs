@@ -189,7 +189,7 @@ fn unread_heartbeats_are_not_evidence_of_death() {
     fixture.seen.store = Observed::Unknown("it hangs".to_owned());
     fixture.heartbeats = true;
     assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
-    // Absence from DNS is sufficient evidence by itself.
+    // Absence from DNS alone proves that an unreachable peer is dead.
     fixture.seen.dns = Dns::Arrived((1..=2).map(address).collect());
     assert_eq!(witnesses(&fixture.wait()), [DeathWitness::NotInDns].into());
 }
@@ -240,7 +240,7 @@ fn a_peer_that_another_member_can_reach_is_not_dead() {
         unsure_reason(&fixture.wait()),
         UnsureReason::HeardBy(PeerId(2))
     );
-    // A member of another generation does not count.
+    // A member of another generation does not count as a witness of the peer's death.
     witness.generation = None;
     fixture.seen.peers.insert(address(2), task(witness));
     witnesses(&fixture.wait());

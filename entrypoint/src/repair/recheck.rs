@@ -68,9 +68,9 @@ impl Controller {
     ) {
         let began = Instant::now();
         let mut first = true;
-        // Each change is checked as if the preceding ones were already in progress.
+        // Each change is checked as if the preceding changes were already in progress.
         let mut after = view.clone();
-        // The survey and each batch take time, so refresh the peer information before every batch.
+        // Reading the cluster and running a batch take time, so refresh the peer information before every batch.
         while !left.is_empty()
             && let Some(context) = self.newest(destructive, leadership).await
             && began.elapsed()
@@ -124,7 +124,7 @@ impl Controller {
         view: &ClusterView,
     ) {
         let action = &planned.action;
-        // Count a failed drop too: Qdrant may still apply it, and a second drop would be one too many.
+        // Count a failed replica drop too: Qdrant may still apply it, and a second drop would remove too many replicas.
         if let Some(extra) = &mut self.extra
             && (done.is_ok() || action.is_final())
         {
@@ -154,7 +154,7 @@ impl Controller {
     }
 
     /// Returns the latest leader context, or `None` if this task is no longer the leader. For a destructive change,
-    /// waits for the next context if the current one is older than a heartbeat.
+    /// waits for the reconcile loop to publish a new context if the current one is older than a heartbeat interval.
     async fn newest(&self, destructive: bool, leadership: &Leadership) -> Option<LeaderContext> {
         let mut leadership = leadership.clone();
         let context = leadership.borrow_and_update().clone()?;

@@ -1,7 +1,7 @@
 //! Removes the peer of a stopping task from Raft before the task runs out of time.
 //!
 //! Raft silently drops a membership change while another one is uncommitted, and the task's replacement joins at about
-//! the same time. In Qdrant the drop only shows as a timeout, so the first attempts use short timeouts.
+//! the same time. Qdrant reports a dropped change only as a timeout, so the first attempts use short timeouts.
 
 use planner::ids::PeerId;
 use qdrant_api::{Client, Error};

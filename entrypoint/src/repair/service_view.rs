@@ -46,17 +46,17 @@ pub(crate) struct Wanted {
     pub revision: Option<String>,
     /// The desired task count, if known.
     pub tasks: Option<u32>,
-    /// These values come from the ECS API.
+    /// Whether the desired state comes from the ECS API.
     pub from_ecs: bool,
-    /// ECS has no room to start a task of that revision until another task stops.
+    /// Whether ECS has no room to start a task of the desired revision until another task stops.
     pub at_capacity: bool,
     /// The id of the primary deployment.
     pub deployment: Option<String>,
 }
 
-/// Returns the desired state that the ECS API reported to this task or, failing that, to another. Otherwise uses the
-/// most recently created task, which has the current revision and cluster size. If no task knows its creation time, the
-/// revision is unknown.
+/// Returns the service's desired state as the ECS API reported it to this task or, failing that, to another task.
+/// Without the API, uses the revision and cluster size of the most recently created task. If no task knows its creation
+/// time, the revision is unknown.
 pub(crate) fn wanted<'a>(
     task: &'a TaskId,
     details: &'a NodeDetails,

@@ -13,7 +13,7 @@ use crate::log::chain;
 const SMALL: u64 = 32 << 20;
 const CACHE_TTL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(15);
-/// An unreachable node must not delay pending repairs for long.
+/// The timeout for reading shard sizes. An unreachable node must not delay pending repairs for long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cache of the shards that are small.
@@ -27,7 +27,7 @@ type Small = BTreeMap<CollectionName, BTreeSet<ShardId>>;
 
 impl Sizes {
     /// Refreshes the cache if it has expired and transfers are running, and adds the small shards to `view`.
-    /// `transfers` means that the controller has started one, which may finish before any survey sees it.
+    /// `transfers` means that the controller has started a transfer, which may finish before it appears in a view.
     pub(crate) async fn observe(
         &mut self,
         client: &Client,
@@ -35,7 +35,7 @@ impl Sizes {
         transfers: bool,
     ) {
         if self.valid_until.is_none_or(|end| Instant::now() > end) {
-            // Shards grow, so a shard whose size has expired counts as large.
+            // Shards grow, so a shard whose cached size has expired counts as large.
             *self = Self::default();
             if transfers || view.transfers().next().is_some() {
                 let small = ask(client).await;

@@ -21,7 +21,7 @@ pub(crate) fn blind(why: &str) -> Value {
 /// Returns the planned and the withheld actions, the reasons for waiting, and peer and shard counts.
 pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
-    // The test write is only made when there is work to do, so an unknown result is otherwise not worth showing.
+    // The test write to Raft is made only when there is work to do. Otherwise, hide that its result is unknown.
     let waits = plan.waiting_on.iter().filter(|why| {
         plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
     });

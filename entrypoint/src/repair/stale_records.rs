@@ -68,7 +68,7 @@ impl StaleRecordRemover {
         }
     }
 
-    /// The sweep interval. A live task writes many heartbeats in half a loss timeout.
+    /// The interval between checks for stale member records. A live task writes many heartbeats in half a loss timeout.
     fn every(&self) -> Duration {
         self.loss_timeout / 2
     }
@@ -206,8 +206,8 @@ async fn stop(ecs: Api, task: TaskId, stale_for: Duration) -> anyhow::Result<()>
     .await?
 }
 
-/// The address of a stale record gets the API key only if a Raft peer has it now. That task's node
-/// report then shows that the record's task is gone.
+/// Decides whether a probe of a stale record's address may carry the API key: only if a Raft peer now has that address.
+/// That peer's node report then shows that the record's task is gone.
 async fn trust_in(client: &Client, address: IpAddr) -> Trust {
     let Ok(Cluster::Enabled(info)) = client.cluster().await else {
         return Trust::RecordOnly;

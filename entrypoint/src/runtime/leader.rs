@@ -27,9 +27,9 @@ pub(crate) struct LeaderContext {
     pub deployment: Option<String>,
     /// The service's desired task count.
     pub wanted_tasks: usize,
-    /// The desired state comes from the ECS API.
+    /// Whether the service's desired state comes from the ECS API.
     pub from_ecs: bool,
-    /// ECS has no room to start a task of the desired revision until another task stops.
+    /// Whether ECS has no room to start a task of the desired revision until another task stops.
     pub at_capacity: bool,
     /// The generation began with a restore that is not known to be finished.
     pub restoring: bool,
@@ -39,7 +39,7 @@ pub(crate) struct LeaderContext {
     pub fresh_for: Duration,
 }
 
-/// Updated by each iteration of the reconcile loop; `None` while this task does not lead.
+/// The latest context from the reconcile loop; `None` while this task is not the leader.
 pub(crate) type Leadership = watch::Receiver<Option<LeaderContext>>;
 
 /// When a job takes its next step.
@@ -51,11 +51,11 @@ pub(crate) enum Next {
     OnUpdate,
 }
 
-/// A job for one term.
+/// A background job that runs for one term of this task as leader.
 pub(crate) trait LeaderJob: Send + 'static {
     /// A gap in leadership that is shorter than this does not end the term.
     const GRACE: Duration = Duration::ZERO;
-    /// Whether the end of the term cancels a running step. Otherwise the step must check the leadership itself.
+    /// Whether losing the leadership cancels a running step. Otherwise the step must check the leadership itself.
     const CANCELS: bool = false;
 
     /// Called once, before the first step.
@@ -65,11 +65,11 @@ pub(crate) trait LeaderJob: Send + 'static {
 
     fn step(&mut self) -> impl Future<Output = Next> + Send;
 
-    /// Withdraws what the job has published.
+    /// Called when the term ends, to clear the status that the job has published.
     fn end(&mut self) {}
 }
 
-/// Runs a new job in each term, until the reconcile loop ends or the handle is dropped.
+/// Runs a new job each time this task becomes the leader, until the reconcile loop ends or the handle is dropped.
 pub(crate) fn spawn<J: LeaderJob, T: Send + Sync + 'static>(
     leadership: &watch::Receiver<Option<T>>,
     mut new_job: impl FnMut() -> J + Send + 'static,
@@ -93,7 +93,7 @@ async fn run_term<J: LeaderJob, T>(job: &mut J, mut updates: watch::Receiver<Opt
             match next {
                 Next::Now => tokio::task::yield_now().await,
                 Next::After(pause) => sleep(pause).await,
-                // A closed channel ends the term.
+                // The error is ignored because `term_ended` also detects a closed channel.
                 Next::OnUpdate => drop(updates.changed().await),
             }
         };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
 const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
-/// The maximum duration of a pause; a longer one must be renewed.
+/// The maximum duration of an operator's pause. To pause the controller for longer, renew the pause.
 pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The body of `POST /v1/pause`.
@@ -45,7 +45,7 @@ pub(crate) enum PauseError {
     Metadata(#[from] MetadataError),
 }
 
-/// Sets a pause, or replaces the one that is set.
+/// Pauses the controller, replacing any existing pause.
 pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, PauseError> {
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         return Err(PauseError::Invalid("a pause needs an owner and a reason"));
@@ -68,7 +68,7 @@ pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, 
     Ok(until)
 }
 
-/// Ends the pause, if there is one.
+/// Resumes the controller if it is paused.
 pub(crate) async fn end(client: &Client) -> Result<(), PauseError> {
     Ok(KEY.delete(client).await?)
 }

@@ -151,7 +151,7 @@ mod tests {
             newest: Some(BackupId::at(Utc::from_unix(NOW - seconds).unwrap())),
             ..BackupSummary::default()
         };
-        // The limit is two intervals and ten minutes: 720 s.
+        // A backup is overdue after two intervals plus ten minutes: 720 s.
         for (case, minutes_filled, kept, overdue) in [
             ("no data", None, Some(aged(3600)), false),
             ("new data", Some(1), Some(aged(3600)), false),

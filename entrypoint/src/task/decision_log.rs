@@ -23,7 +23,7 @@ pub(crate) fn decision(seen: &Observation, decision: &Decision) -> Value {
     })
 }
 
-/// Returns the reason for the decision. While Qdrant is starting, appends the error from the last request to it.
+/// Returns the reason for the decision. While Qdrant is starting, appends the error from the last request to Qdrant.
 pub(crate) fn reason(seen: &Observation, decision: &Decision) -> String {
     match (&decision.reason, &seen.child) {
         (Reason::QdrantStarting, Child::Running(Observed::Unknown(why))) => {

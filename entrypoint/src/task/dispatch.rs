@@ -136,8 +136,8 @@ impl Task {
     }
 }
 
-/// Returns the backup in progress according to the leader. If this task is the leader, `leads` holds the answer;
-/// otherwise it comes from the leader's node report.
+/// Returns the backup in progress according to the leader. `leads` is `Some` with that backup if this task is the
+/// leader; otherwise the backup is taken from the leader's node report.
 fn current_backup(
     leads: Option<Option<BackupId>>,
     listed: &ClusterInfo,

@@ -48,7 +48,7 @@ use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::SharedStatus;
 use crate::store::records::StoreRecords;
 
-/// A settled controller reads the member records from the store once in this many iterations.
+/// In a stable cluster, the leader reads the member records from the store once per this many reconcile iterations.
 const MEMBERS_EVERY: u32 = 10;
 
 /// The dependencies that [`Task::new`] takes.
@@ -66,7 +66,7 @@ pub(crate) struct TaskParts {
     pub protection: Option<ProtectionKeeper>,
     /// Polls ECS for the service's desired state; `None` if the ECS API is unavailable.
     pub wanted: Option<WantedByEcs>,
-    /// `None` if the ECS API is unavailable.
+    /// The client for the ECS API; `None` if the API is unavailable.
     pub ecs: Option<crate::platform::aws::service_api::Api>,
     /// The tasks that have asked for admission on the control port.
     pub waiting_tasks: WaitingTasks,
@@ -102,7 +102,7 @@ pub(crate) struct Task {
     pub(crate) qdrant: Qdrant,
     pub(crate) observer: Observer,
     pub(crate) shared_status: watch::Sender<SharedStatus>,
-    /// The state that heartbeats report until the next decision.
+    /// The node state that this task's heartbeats report, as of the latest decision.
     pub(crate) state: NodeState,
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
     pub(crate) ending: bool,
@@ -143,8 +143,8 @@ pub(crate) struct BackupHandles {
 
 impl Task {
     /// Runs the reconcile loop until this task should be replaced: its Qdrant is hung, and the controller confirms that
-    /// no data would be lost. The task must exit by itself, because ECS ignores failed health checks during the grace
-    /// period, which may be unlimited.
+    /// no data would be lost. The task must exit by itself, because ECS ignores failed health checks during the health
+    /// check grace period, which may be unlimited.
     pub(crate) async fn run(&mut self) {
         loop {
             let pause = match self.round().await {
@@ -194,7 +194,7 @@ impl Task {
         self.shared_status.send_modify(|shared_status| {
             shared_status.last_progress = Instant::now();
             shared_status.status.hears.clear();
-            // Qdrant is not observed in this state, so other tasks must not rely on it.
+            // Clear the Raft role: Qdrant is not observed while the disk is unreadable, so other tasks cannot trust it.
             (shared_status.status.is_voter, shared_status.status.role) = (None, None);
             shared_status.status.controller.complete = false;
             shared_status.status.reason = "cannot read this task's disk".to_owned();
@@ -206,7 +206,7 @@ impl Task {
     }
 
     /// Returns the delay before the next iteration: short while the cluster forms, growing while the task is idle, and
-    /// up to one heartbeat for a settled member.
+    /// up to one heartbeat interval for a ready member of a working cluster.
     fn pause(&mut self, acted: bool) -> Duration {
         let (shortest, longest) = (self.config.reconcile_interval, self.config.heartbeat);
         if acted {
@@ -234,8 +234,8 @@ impl Task {
             && self.memory.verified
             && self.state == NodeState::Member
             && !self.probe_commit
-            // A Qdrant that cannot start makes no test writes, but quorum recovery still needs a full read of the
-            // store.
+            // A Qdrant that cannot start makes no test writes, so `probe_commit` alone would miss a quorum loss, and
+            // quorum recovery needs a full read of the store.
             && self.memory.no_commit.is_zero()
             && self.health.fault().is_none()
     }
@@ -264,7 +264,7 @@ impl Task {
             (false, true) => self.disk.unmark_served()?,
             _ => {}
         }
-        // Publish the decision before acting, so that other tasks do not treat this one as empty in the meantime.
+        // Publish the decision before acting, so that other tasks do not assume meanwhile that this task has no data.
         let record = decision_log::decision(seen, decision);
         let alarms = self.alarms(seen, decision);
         self.publish(seen, decision, &record, alarms.clone());

@@ -32,7 +32,7 @@ pub(crate) struct Observer {
     own: IpAddr,
     /// The template from which the client for each peer's Qdrant is derived.
     qdrants: Client,
-    /// The addresses from the last full read of the store. They are still probed while the store is unavailable.
+    /// The task addresses from the last full read of the store, which are still probed while the store is unavailable.
     known: BTreeSet<IpAddr>,
     live: LiveAddresses,
     /// When the other tasks were last probed.
@@ -50,9 +50,9 @@ pub(crate) struct Wanted<'a> {
     pub probe_commit: bool,
     /// This task is waiting for the controller's permission to join or to become ready.
     pub waits: bool,
-    /// Read all member records even when settled, to find tasks that DNS does not list.
+    /// Read all member records even if `settled` is true, to find tasks that DNS does not list.
     pub all_members: bool,
-    /// The addresses of the tasks that have asked this one for admission.
+    /// The addresses of the tasks that have asked the local task for admission.
     pub knocked: &'a [IpAddr],
 }
 
@@ -135,7 +135,7 @@ impl Observer {
         }
     }
 
-    /// Probes the addresses from the store, and the `listed` ones: from DNS, Raft and waiting tasks.
+    /// Probes the task addresses from the store and those in `listed`, which come from DNS, Raft and waiting tasks.
     async fn ask(
         &mut self,
         listed: BTreeSet<IpAddr>,
@@ -156,7 +156,7 @@ impl Observer {
         let mut answers = Vec::new();
         for (address, probe) in probes {
             let trust = targets.get(&address).copied().unwrap_or(Trust::RecordOnly);
-            // A task that keeps answering stays confirmed while DNS and the store are down.
+            // An address that keeps responding stays trusted with the API key while DNS and the store are down.
             if let (Trust::Confirmed, Probe::Hello(_)) = (trust, &probe) {
                 self.live.confirm(address, now);
             }
@@ -174,15 +174,15 @@ impl Observer {
 
     async fn read(&self, address: IpAddr, probe: Probe, trust: Trust, wanted: Wanted<'_>) -> Seen {
         match probe {
-            // Reading the cluster metadata sends the API key.
+            // Reading a peer's cluster metadata sends it the API key, so the address must be trusted.
             Probe::Hello(report) if !self.prober.withholds_key(trust) => {
                 let same = wanted.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)
                 });
-                // A settled member does not need the cluster identity of a peer in its own generation.
+                // A ready, verified member does not need the cluster identity of a peer in its own generation.
                 let needs_identity = report.state == NodeState::Member && !(same && wanted.settled);
-                // A task that is not settled reads the controller's permissions from its peers. A settled member reads
-                // them from its own cluster metadata.
+                // A ready, verified member reads the controller's admissions and drains from its own cluster metadata.
+                // Any other task reads them from its peers.
                 let outside = !wanted.settled;
                 let (cluster_identity, orders) = match needs_identity {
                     true => self.read_metadata(address, outside).await,
@@ -203,7 +203,7 @@ impl Observer {
     }
 
     /// Reads the cluster identity from the cluster metadata of the Qdrant at `address`, and the controller's
-    /// permissions if `orders` is set.
+    /// admissions and drains if `orders` is set.
     async fn read_metadata(
         &self,
         address: IpAddr,
@@ -254,7 +254,7 @@ fn addresses_in(store: &Store) -> BTreeSet<IpAddr> {
         .values()
         .rev()
         .filter_map(|g| host_of(&g.claim.uri));
-    // The list is truncated, so claimants come first, then the members that hold data.
+    // Only the first `STORE_ADDRESSES` are probed, so claimants come first, then the members that hold data.
     let mut members: Vec<_> = store.members.values().collect();
     members.sort_by_key(|member| member.state == NodeState::Empty);
     let members = members.into_iter().map(|member| member.address);
@@ -316,7 +316,7 @@ mod tests {
         observer.known.insert(PEER);
         let take = || std::mem::take(&mut *requests.lock().unwrap());
 
-        // A node report that was fetched without the API key does not confirm the address.
+        // A node report that was fetched without the API key does not make the address trusted.
         for _ in 0..2 {
             let peers = observer.ask(BTreeSet::new(), WANTED).await;
             assert!(matches!(peers[&PEER], Seen::Task { .. }), "{peers:?}");

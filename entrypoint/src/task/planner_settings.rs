@@ -7,7 +7,7 @@ use planner::settings::Settings;
 use crate::config::{Config, QuorumRecoveryMode, RestoreMode};
 use crate::platform::identity::Identity;
 
-/// Settings that are not configurable keep their defaults.
+/// Builds the controller's settings. Those without a configuration variable keep their defaults.
 pub(super) fn controller_settings(
     config: &Config,
 ) -> planner::repair::settings::ControllerSettings {

@@ -144,7 +144,7 @@ impl Task {
                 status.is_voter = Some(info.raft.is_voter);
             }
             // Keep reporting the last known peers while Qdrant is suspended. Other tasks that were frozen at the same
-            // time need that list to resume.
+            // time need this peer list to resume their own Qdrant.
             let known = matches!(&seen.child, ChildView::Running(Observed::Known(_)));
             if let (true, Some(info)) = (known || suspended, info) {
                 status.peer_id = Some(PeerId(info.peer_id));

@@ -40,7 +40,7 @@ macro_rules! cloning {
 /// The interval between samples of memory, disk and other resource usage.
 const VITALS_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs separately from the reconcile loop, so that a hung file system cannot block the loop.
+/// Samples resource usage separately from the reconcile loop, so that a hung file system cannot block the loop.
 async fn sample_vitals(mut sampler: Sampler, shared_status: watch::Sender<SharedStatus>) {
     loop {
         crate::platform::heap::trim();
@@ -51,7 +51,7 @@ async fn sample_vitals(mut sampler: Sampler, shared_status: watch::Sender<Shared
             .get("pid")
             .and_then(|pid| pid.as_u64());
         let (vitals, alarms) = sampler.sample(pid).await;
-        // The next iteration of the reconcile loop reports it.
+        // Do not notify the status watchers: the next iteration of the reconcile loop publishes the sample.
         shared_status.send_if_modified(|shared_status| {
             (
                 shared_status.status.vitals,
@@ -144,7 +144,7 @@ impl Task {
         ));
         let content = leader::spawn(&leadership, move || content.job());
         let (calls, called) = CurrentWork::new();
-        // Runs even if backups are disabled, because the store may hold earlier ones.
+        // The restore job runs even if backups are disabled, because the store may hold earlier backups.
         let restorer = leader::spawn(
             &leadership,
             cloning!(config, client, prober, restore_sources, shared_status, leadership => Restorer::new(&config, client, prober, restore_sources, shared_status, leadership)),

@@ -103,7 +103,7 @@ async fn respond(
     }
 }
 
-/// In the file `>` marks a request, `!` standard error, and `=` the exit code.
+/// In the golden file, `>` marks a request, `!` standard error, and `=` the exit code.
 #[tokio::test]
 async fn output_requests_and_exit_codes_match_the_golden_file() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

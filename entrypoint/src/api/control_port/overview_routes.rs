@@ -28,7 +28,7 @@ use crate::platform::tls::Tls;
 
 /// The timeout of a forwarded request that the leader serves from memory.
 pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
-/// A canary run waits for several consensus operations.
+/// The timeout of a forwarded canary request. It is long because a run waits for several consensus operations.
 const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State for the monitoring routes.

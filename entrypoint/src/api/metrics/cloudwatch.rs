@@ -38,8 +38,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Collects every alarm that is active at any moment of the interval. Some, such as cluster loss, clear too quickly to
-/// be sampled.
+/// Collects every alarm that is active at any moment of the interval. Some alarms, such as cluster loss, clear too
+/// quickly to be caught by sampling.
 pub(crate) async fn raised_within(
     shared_status: &mut watch::Receiver<SharedStatus>,
     pause: Duration,

@@ -26,7 +26,7 @@ pub(super) fn member(samples: &mut Samples, status: &Status) {
     let Some(peers) = &status.seen.peers else {
         return;
     };
-    // `peers` excludes this node. It is alive, because its Qdrant returned the peer list.
+    // `peers` excludes the local node, which counts as alive because its Qdrant returned the peer list.
     let (mut alive, mut hung, mut unsure, mut dead) = (1_usize, 0_usize, 0_usize, 0_usize);
     for peer in peers.values() {
         let kind = match peer.liveness {
@@ -163,7 +163,7 @@ fn name(level: VerificationLevel) -> &'static str {
     }
 }
 
-/// The age in seconds. It is negative if the writer's clock is ahead of ours, which makes clock skew visible.
+/// The seconds since `time`. Negative if the clock that recorded `time` is ahead, which makes clock skew visible.
 fn age(time: Utc, now: Timestamp) -> i64 {
     let time = i64::try_from(time.unix()).unwrap_or(i64::MAX);
     now.as_second().saturating_sub(time)

@@ -128,7 +128,7 @@ Resources:
     } in rules::all()
     {
         let (period, periods) = (alarm.period, alarm.evaluation_periods);
-        // "1 out of N periods" is equivalent to the maximum over one longer period, which takes fewer bytes.
+        // "1 out of N periods" is equivalent to the maximum over one longer period, which keeps the template smaller.
         let window = match alarm.datapoints_to_alarm {
             1 => format!("Period: {}, EvaluationPeriods: 1", period * periods),
             many => {

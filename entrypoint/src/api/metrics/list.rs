@@ -30,11 +30,11 @@ impl Kind {
 /// Which tasks export a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Every task exports it about itself.
+    /// Every task exports the metric about itself.
     Task,
-    /// Every member exports its own view of the cluster.
+    /// Every member exports the metric from its own view of the cluster.
     Member,
-    /// Only the leader exports it, for the whole cluster.
+    /// Only the leader exports the metric, for the whole cluster.
     Controller,
 }
 
@@ -67,7 +67,7 @@ pub struct Metric {
     pub name: &'static str,
     /// The Prometheus type.
     pub kind: Kind,
-    /// Which tasks export it.
+    /// Which tasks export the metric.
     pub scope: Scope,
     /// The CloudWatch unit, or `None` if the metric is not sent to CloudWatch.
     pub cloudwatch: Option<Unit>,

@@ -9,7 +9,7 @@ use qdrant_api::Client;
 use tokio::sync::Mutex;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// Older cached values are treated as unknown.
+/// Cached metric values older than this are treated as unknown.
 const MAX_AGE: Duration = Duration::from_secs(180);
 
 /// Values read from Qdrant's own `/metrics`.

@@ -80,7 +80,7 @@ fn alarms(status: &Status) -> Vec<Value> {
     shown.collect()
 }
 
-/// Looks up an alarm that another task reports. A newer version may report names that this one does not know.
+/// Looks up an alarm by the name that another task reports. A newer entrypoint may report names that are unknown here.
 fn entry_of(name: &str) -> Option<planner::alarms::Entry> {
     let mut all = AlarmName::ALL.iter().map(|alarm| alarm.entry());
     all.find(|entry| entry.name == name)

@@ -12,7 +12,7 @@ use crate::runtime::status::Status;
 /// A task as shown on the status page.
 #[derive(Debug, Serialize)]
 pub(crate) struct Node {
-    /// `None` if the task has never responded.
+    /// The task ID, or `None` if the task has never responded.
     pub task: Option<TaskId>,
     /// The Raft peer ID, serialized as a string because JavaScript numbers cannot represent it exactly.
     #[serde(serialize_with = "as_text")]
@@ -26,7 +26,7 @@ pub(crate) struct Node {
     pub says: String,
     /// Whether the task is ready for traffic.
     pub ready: bool,
-    /// Whether its Qdrant is the Raft leader.
+    /// Whether the task's Qdrant is the Raft leader.
     pub leads: bool,
     /// Whether the task is being stopped or drained.
     pub leaving: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Node {
     pub qdrant: Option<String>,
     /// Disk and memory usage, and the names of the task's alarms.
     pub room: NodeResources,
-    /// Whether one of its alarms is critical.
+    /// Whether the task has a critical alarm.
     pub critical: bool,
 }
 
@@ -47,7 +47,7 @@ fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok,
     }
 }
 
-/// Lists all known tasks, this one first.
+/// Lists all known tasks, the local task first.
 pub(crate) fn all(status: &Status) -> Vec<Node> {
     let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
     let ourselves = Node {

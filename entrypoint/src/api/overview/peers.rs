@@ -21,7 +21,7 @@ pub(crate) struct Peers {
     /// The format version of this record.
     pub format: u32,
     pub service: String,
-    /// Sorted by zone, then by address.
+    /// The cluster's nodes, sorted by zone and then by address.
     pub peers: Vec<Peer>,
 }
 
@@ -139,7 +139,7 @@ impl LeaderJob for PeersFile {
     }
 }
 
-/// Writes `peers.json`, unless the store belongs to another cluster: it may have been replaced while this task ran.
+/// Writes `peers.json`, unless the store has been replaced by another cluster's while this task was running.
 pub(super) async fn write(
     store: &StoreHandle,
     task: &TaskId,

@@ -62,7 +62,7 @@ pub(super) static RULES: &[Rule] = &[
         },
     },
     // Qdrant deletes its temporary files at startup, so `QDRANT__STORAGE__TEMP_PATH` must be outside the snapshots
-    // directory, which tasks may share. Outside the storage directory it may be shared too, which is a warning.
+    // directory, which tasks may share. A path outside the storage directory may also be shared, so it gets a warning.
     Rule {
         uses: &[
             vars::STORE.name,
@@ -76,7 +76,7 @@ pub(super) static RULES: &[Rule] = &[
             };
             let store = config.store.directory();
             if store.is_some_and(|store| inside(temp, store)) {
-                // The previous rule already rejects this, with a more specific message.
+                // The previous rule already rejects a temporary directory inside the store.
             } else if inside(temp, &config.qdrant.snapshots_path) {
                 findings.reject(
                     &vars::QDRANT_TEMP_PATH,
@@ -101,7 +101,7 @@ pub(super) static RULES: &[Rule] = &[
         },
     },
     // Qdrant deletes `tmp` in its storage, snapshots and temporary directories at startup, so neither the store nor
-    // Qdrant's storage or snapshots may be inside one of those.
+    // Qdrant's storage or snapshots may be inside such a `tmp` directory.
     Rule {
         uses: &[
             vars::STORE.name,

@@ -97,7 +97,7 @@ impl StopBudget {
     }
 
     /// How much longer this peer stays in Raft, `elapsed` after SIGTERM; once it has left, its clients get errors. Half
-    /// of the handover time is reserved for leaving, so that the cluster need not wait for the dead timeout.
+    /// of the handover time is reserved for leaving Raft, so that the cluster need not wait to declare the peer dead.
     #[must_use]
     pub fn in_raft_left(&self, elapsed: Duration) -> Duration {
         let most = self.hand_over_left(Duration::ZERO) / 2;

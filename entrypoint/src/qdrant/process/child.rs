@@ -108,7 +108,7 @@ impl Child {
     /// repeatedly.
     pub async fn wait(&self) -> Exit {
         let mut exit = self.exit.clone();
-        // This fails only if the parent thread died without reporting; the exit status is then unknown.
+        // Waiting fails only if the parent thread died without reporting; the exit status is then unknown.
         let finished = exit
             .wait_for(Option::is_some)
             .await
@@ -144,7 +144,7 @@ impl Child {
     /// Sends `signal` and waits for the exit. After `grace`, kills the process group and waits again, which takes long
     /// only if the process is stuck in the kernel. With concurrent calls, the shortest grace period applies.
     pub async fn stop(&self, signal: Signal, grace: Duration) -> Stopped {
-        // If this fails, SIGKILL still follows after the grace period.
+        // If the signal cannot be sent, SIGKILL still follows after the grace period.
         let _ = self.signal(signal);
         if let Ok(exit) = tokio::time::timeout(grace, self.wait()).await {
             return Stopped {

@@ -116,7 +116,7 @@ impl SpawnError {
         }
     }
 
-    /// The code a shell exits with in this case: 127 when the program is missing, else 126.
+    /// The exit code that a shell uses for this error: 127 when the program is missing, otherwise 126.
     #[must_use]
     pub fn exit_code(&self) -> i32 {
         match self {

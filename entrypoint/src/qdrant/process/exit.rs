@@ -28,7 +28,7 @@ pub struct Exit {
 
 /// The exit code for SIGKILL (128 + 9), which an intermediate shell also reports.
 const KILLED: i32 = 128 + Signal::SIGKILL as i32;
-/// The exit code for a lost status. It differs from all of Qdrant's own codes (0, 1, 2, 101).
+/// The exit code if the child's exit status is unknown. It differs from all of Qdrant's own codes (0, 1, 2, 101).
 const LOST: i32 = 255;
 
 impl Exit {

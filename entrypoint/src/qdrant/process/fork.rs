@@ -41,7 +41,7 @@ pub(super) fn prepare(command: &mut Command, yields: bool) {
 
 fn between_fork_and_exec(parent: Pid) -> io::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    // If the parent died before the call above, the death signal will never arrive.
+    // If the parent died before `set_pdeathsig`, the parent-death signal will never arrive.
     if getppid() != parent {
         return Err(Errno::ESRCH.into());
     }

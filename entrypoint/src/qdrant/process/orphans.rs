@@ -25,7 +25,7 @@ static OURS: Mutex<BTreeSet<Pid>> = Mutex::new(BTreeSet::new());
 /// Wakes the reaper when `OURS` is unlocked or changed, so that it retries a sweep that it had to skip.
 static CHANGED: Notify = Notify::const_new();
 
-/// Locks the list during a fork, so that a child that exits at once is not mistaken for an orphan.
+/// Locks the list of our own children during a fork, so that a child that exits at once is not mistaken for an orphan.
 pub(super) struct Registering(Option<MutexGuard<'static, BTreeSet<Pid>>>);
 
 impl Registering {
@@ -48,7 +48,7 @@ impl Drop for Registering {
     }
 }
 
-/// Removes a child from the list. Call it after the child has been reaped.
+/// Removes a pid from the list of our own children. Call this after the child has been reaped.
 pub(super) fn forget(pid: Pid) {
     OURS.lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -140,7 +140,7 @@ fn reap_orphans() -> u64 {
         if ours.contains(&pid) {
             return reaped;
         }
-        // EINVAL again means a real-time signal; the process has still been reaped.
+        // EINVAL means that a real-time signal terminated the process, which has still been reaped.
         match waitpid(pid, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) | Err(Errno::EINVAL) => {
                 reaped += 1;

@@ -46,7 +46,7 @@ pub enum Why {
     Flag(OsString),
     /// The first argument names Qdrant or the official script, as `command` in a compose file does.
     Program(OsString),
-    /// There are no arguments, and this variable is set.
+    /// There are no arguments, and the named environment variable is set.
     Variable(&'static str),
 }
 

@@ -18,7 +18,7 @@ pub struct Spec {
     pub stdin: Stdin,
     /// The destination of standard output and standard error.
     pub output: Output,
-    /// Run at the lowest CPU priority.
+    /// Whether the child runs at the lowest CPU priority.
     pub yields: bool,
     /// The cgroup files from which the OOM kill counter is read.
     pub cgroup: CgroupPaths,

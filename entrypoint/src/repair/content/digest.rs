@@ -1,4 +1,4 @@
-//! Hashes a page of this task's own replica, so that only digests cross the network.
+//! Hashes a page of points from this task's own replica, so that only digests cross the network.
 //!
 //! Tasks of different versions compare these digests. A change to the hashing needs a new [`ROUTE`].
 
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
-/// The route on the control port.
+/// The control port route that serves page digests.
 pub(crate) const ROUTE: &str = "/v1/digests";
-/// The timeout for one page.
+/// The timeout for reading one page of points.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of points in a page.
 const MAX_POINTS: u32 = 512;
 
-/// For each vector name whose values Qdrant may re-encode: the resulting error, relative to the vector's length.
+/// The tolerated error, relative to the vector's length, for each named vector that Qdrant may re-encode.
 pub(super) type Tolerances = BTreeMap<String, f64>;
 
 /// The body of a request to [`ROUTE`].
@@ -41,10 +41,10 @@ pub(crate) struct PageRequest {
 /// The response from [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PageDigest {
-    /// A hash of all digests of the page.
+    /// A hash over the digests of all points in the page.
     pub(super) hash: u64,
     pub(super) count: usize,
-    /// The size of Qdrant's response.
+    /// The size in bytes of Qdrant's response for this page.
     pub(super) bytes: usize,
     pub(super) next: Option<PointId>,
     pub(super) points: Vec<(PointId, PointDigest)>,
@@ -208,7 +208,7 @@ fn sketch(components: &[f32], relative_tolerance: f64) -> Sketch {
     let (mut projections, mut squares) = ([0.0; 8], 0.0);
     let mut state = 0_u64;
     for component in components.iter().copied().map(f64::from) {
-        // The high bits of Knuth's linear congruential generator give the signs.
+        // The high bits of Knuth's linear congruential generator give the component's sign in each random projection.
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
@@ -306,7 +306,7 @@ mod tests {
                 "{one}"
             );
         }
-        // Simulates another rounding to float16.
+        // Simulate Qdrant rounding the vector to float16 a second time.
         let rounded = wave(0.0)
             .into_iter()
             .map(|x| f32::from_bits(x.to_bits() & !0x1fff));

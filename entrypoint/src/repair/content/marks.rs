@@ -6,7 +6,7 @@ use planner::repair::missing_writes::IncompleteReplicas;
 
 use crate::runtime::status::SharedStatus;
 
-/// The marks as of the controller's last iteration.
+/// Returns the shard's replicas that were marked as missing data in the controller's last iteration.
 pub(super) fn shown_marks(
     shared_status: &SharedStatus,
     shard: &ShardRef,

@@ -113,7 +113,8 @@ impl ContentVerifier {
         }
     }
 
-    /// `None` while a repair is in progress, or the controller cannot read all collections.
+    /// Returns the shards that have several replicas, or `None` while a repair is in progress or the controller cannot
+    /// read all collections.
     fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
         let shared_status = self.findings.shared_status.borrow();
         let cluster = shared_status
@@ -149,7 +150,7 @@ impl ContentVerifier {
         self.interval.max(UNHURRIED.saturating_mul(beyond))
     }
 
-    /// The delay before a known difference is checked again.
+    /// The delay before replicas that are known to differ are compared again.
     fn soon(&self) -> Duration {
         self.interval.min(SOON)
     }
@@ -186,7 +187,7 @@ impl ContentVerifier {
         }
     }
 
-    /// Reads the cluster again, with the marks that the cluster metadata holds.
+    /// Reads the cluster's state again, including which replicas the cluster metadata marks as incomplete.
     async fn fresh_view(&self) -> anyhow::Result<ClusterView> {
         let leadership = self.leadership.borrow().clone();
         let leadership = leadership.ok_or(observe_cluster::SurveyError::NotLeader)?;
@@ -209,7 +210,7 @@ impl ContentVerifier {
             return Ok(rules);
         }
         let read = async {
-            // Another shard of the collection may have been ahead in the queue.
+            // Check the cache again: another shard's loop may have filled it while this one waited for the throttle.
             if let Some(rules) = cached() {
                 return Ok(rules);
             }
@@ -243,7 +244,7 @@ struct ShardLoops {
 }
 
 impl LeaderJob for ShardLoops {
-    /// Comparisons keep their position if this task regains the leadership within this time.
+    /// Comparisons resume where they stopped if this task regains the leadership within this time.
     const GRACE: Duration = Duration::from_secs(30);
 
     fn begin(&mut self) -> Next {

@@ -2,7 +2,7 @@
 
 use qdrant_api::PointId;
 
-/// At this limit the last range is extended instead, so it also covers identical pages.
+/// The maximum number of id ranges. Beyond it the last range is extended, and then also covers identical pages.
 const MAX_RANGES: usize = 4096;
 
 /// The ids from `from` up to, but not including, `until`. `None` is the start or the end of the shard.
@@ -32,7 +32,7 @@ impl IdRange {
     }
 }
 
-/// Appends a range that follows all others, merging it with the last one where possible.
+/// Appends an id range that lies after all of `ranges`, merging it with the last range where possible.
 pub(super) fn push(ranges: &mut Vec<IdRange>, range: IdRange) {
     let full = ranges.len() >= MAX_RANGES;
     match ranges.last_mut() {

@@ -20,14 +20,14 @@ use super::{ContentVerifier, Replicas, throttle};
 use crate::platform::discovery::host_of;
 use crate::repair::compare_copies::ticks_of;
 
-/// The target page size. A search that runs into a read of this size waits about a millisecond.
+/// The target page size. A read of this size delays a concurrent search by about a millisecond.
 const PAGE_BYTES: usize = 64 << 10;
 /// The number of points in the first page, when their size is still unknown.
 const FIRST_LIMIT: usize = 16;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// The delay before a differing point is read again.
 const REREAD_PAUSE: Duration = Duration::from_millis(400);
-/// How often, and at which interval, a replica is polled until it has applied its pending writes.
+/// How many times, and at what interval, a replica is polled until it has applied its pending writes.
 const POLLS: u32 = 10;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
@@ -52,7 +52,7 @@ impl Reader {
         }
     }
 
-    /// Whether the page from `offset` on is identical on all replicas, and where the next page starts.
+    /// Returns whether the page at `offset` is identical on all replicas, and where the next page starts.
     pub(crate) async fn is_identical(
         &mut self,
         replicas: &Replicas,
@@ -67,8 +67,8 @@ impl Reader {
         Ok((hashes.all(|hash| Some(hash) == first), next_offset(&pages)))
     }
 
-    /// Finds the points that differ in the first page of `range`. Returns them with the part of the range that
-    /// the page covers, and the rest.
+    /// Finds the points that differ between replicas in the first page of `range`. Also returns the part of `range`
+    /// that the page covers, and the remaining part.
     pub(crate) async fn confirm(
         &mut self,
         replicas: &Replicas,
@@ -78,7 +78,7 @@ impl Reader {
         let (page, rest) = range.split(next);
         differing.retain(|id, _| page.until.as_ref().is_none_or(|until| id < until));
         if !differing.is_empty() {
-            // A named vector may have been added since the rules were read.
+            // Refresh the comparison tolerances, because a named vector may have been added since they were read.
             self.verifier
                 .rules(&self.shard.collection, REREAD_PAUSE)
                 .await?;
@@ -110,7 +110,7 @@ impl Reader {
         Ok(self.verifier.client.at(uri.parse()?))
     }
 
-    /// Waits briefly until each replica has received and applied every write that any had received by now.
+    /// Waits briefly for all replicas to apply every write that any of them has received. Returns whether they did.
     async fn drain(&self, replicas: &Replicas) -> Result<bool> {
         let before = self.ticks(replicas).await?;
         let mut polls = 0..POLLS;
@@ -186,7 +186,7 @@ impl Reader {
         Ok((points, next))
     }
 
-    /// The page of each replica, in the order of `replicas`.
+    /// Fetches the digest of the page at `offset` from each replica, in the order of `replicas`.
     async fn pages(
         &mut self,
         replicas: &Replicas,
@@ -229,15 +229,15 @@ impl Reader {
     }
 }
 
-/// A shard's loop only ends by cancellation, so its alarm is cleared on drop.
+/// A shard's comparison loop ends only by cancellation, so the shard's divergence alarm is cleared on drop.
 impl Drop for Reader {
     fn drop(&mut self) {
         self.verifier.findings.forget_content(&self.shard);
     }
 }
 
-/// Replicas with different ids end their pages at different offsets. Only the ids below the lowest offset were read
-/// from all of them.
+/// Returns the lowest next-page offset of all replicas. Replicas with different point ids end their pages at different
+/// offsets, and only the ids below the lowest were read from all of them.
 fn next_offset(pages: &[PageDigest]) -> Option<PointId> {
     pages.iter().filter_map(|page| page.next.clone()).min()
 }

@@ -1,9 +1,9 @@
-//! Overwrites the outvoted points of one replica with the majority's values.
+//! Overwrites the points on which one replica disagrees with the majority of replicas.
 //!
 //! Qdrant has no compare-and-swap, so an overwrite can undo a client's concurrent write on this replica. The majority
 //! is never written to, so it keeps that write. Each page is therefore read and overwritten repeatedly until the
-//! replica is no longer outvoted. Until then, its mark in the cluster metadata prevents its use as a source, even if
-//! this task dies.
+//! replica agrees with the majority. Until then, the cluster metadata marks the replica as incomplete, which prevents
+//! its use as a transfer source even if this task dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -24,12 +24,13 @@ use crate::runtime::status::SharedStatus;
 
 /// How many times one page is overwritten before the rewrite fails.
 const ATTEMPTS: u32 = 5;
-/// Values older than this are considered stale and are not written.
+/// Point values that were read longer ago than this are stale, and are not written to the replica.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// How long the controller may take to record a change of marks.
+/// How long to wait for the controller to mark a replica as incomplete, or to clear that mark.
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the controller has marked `target` as incomplete, rewrites its outvoted points, and clears the mark.
+/// Waits until the controller has marked `target` as incomplete, overwrites the points on which it disagrees with the
+/// majority, and clears the mark.
 pub(super) async fn replica(
     reader: &mut Reader,
     replicas: &Replicas,
@@ -106,7 +107,7 @@ async fn page(
             overwrite(reader, replicas, (source, target), &ids).await?;
             written.extend(ids);
         }
-        // Inserts may have pushed some of the written points onto a further page.
+        // Concurrent inserts may have pushed some of the rewritten points onto a later page.
         let mut unread;
         (points, _, unread) = reader.confirm(replicas, &page).await?;
         while let Some(range) = unread {

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::digest::Tolerances;
 
-/// Qdrant normalises a cosine vector again when it moves the point to another segment or streams it to another
-/// replica, with instructions that depend on the CPU.
+/// The tolerance for cosine vectors. Qdrant normalises them again, with CPU-dependent instructions, when it moves a
+/// point to another segment or streams it to another replica.
 const COSINE: f64 = 1e-5;
-/// A float16 vector is then also rounded again, by up to 2^-10 in each component.
+/// The tolerance for float16 cosine vectors, which are also rounded again, by up to 2^-10 in each component.
 const COSINE_FLOAT16: f64 = 2e-3;
-/// A turbo4 vector that was decoded and encoded again can differ by its quantization error.
+/// The tolerance for turbo4 vectors, which can differ by their quantization error after being decoded and re-encoded.
 const TURBO4: f64 = 0.2;
 /// The share of strict mode's `read_rate_limit` that the comparison may use.
 const RATE_SHARE: f64 = 0.05;

@@ -1,4 +1,4 @@
-//! The comparison of one shard: a scan of all pages, then a vote on the pages that were not identical.
+//! Compares the replicas of one shard: a scan of all pages, then a majority vote on the pages that were not identical.
 //!
 //! Identical pages stay identical through any transfer, so the scan resumes after an interruption. The vote authorises
 //! repairs, so it restarts whenever the replicas change.
@@ -26,7 +26,7 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
     loop {
         let start = Instant::now();
         let mut scan = scan(&mut reader).await;
-        // Known differences are rechecked without a new scan, but only for a limited time: new ones may appear.
+        // Known differences are rechecked without a full scan, but only until `next_scan`, since new ones may appear.
         let next_scan = Instant::now() + start.elapsed().max(verifier.rest());
         let mut verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
         verifier.update_status(|status| {
@@ -51,7 +51,7 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
 struct Scan {
     /// The ranges in which the replicas were not identical, perhaps only because of writes in flight.
     suspects: Vec<IdRange>,
-    /// The replicas' marks when the scan began.
+    /// The replicas that were marked as missing data when the scan began.
     marks: IncompleteReplicas,
 }
 
@@ -79,7 +79,8 @@ async fn scan(reader: &mut Reader) -> Scan {
     Scan { suspects, marks }
 }
 
-/// Votes on the suspects and acts on the verdict. Only the ranges that were not equal remain suspects.
+/// Takes a majority vote of the replicas on the suspect id ranges, and acts on the verdict. Only the ranges that still
+/// differ remain suspect.
 async fn resolve(reader: &mut Reader, scan: &mut Scan, replaced: &mut Replaced) -> Verdict {
     let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
     loop {
@@ -175,7 +176,8 @@ async fn confirm(
     }
 }
 
-/// Failures are normal during a rolling update or under load. If they persist, the shard's comparison age metric grows.
+/// Waits before retrying a failed comparison. Failures are normal during a rolling update or under load; persistent
+/// ones show in the metric for the age of the last comparison.
 async fn postpone(reader: &Reader, error: &anyhow::Error) {
     tracing::debug!("Comparison of shard {} postponed: {error:#}", reader.shard);
     reader.verifier.retry_pause().await;

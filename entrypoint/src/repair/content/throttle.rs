@@ -8,11 +8,12 @@ use tokio::time::Instant;
 /// The ratio of total time to reading time, so reads take 1 %. A busy Qdrant responds more slowly and is therefore read
 /// less often. A larger share raises the p99 latency of searches.
 pub(super) const COMPARING: u32 = 100;
-/// The ratio once points are known to differ. It is lower because clients read wrong values until the repair ends.
+/// The ratio of total time to reading time once points are known to differ. It is lower than [`COMPARING`] because
+/// clients read wrong values until the repair ends.
 pub(super) const REPAIRING: u32 = 5;
-/// Unused time accumulates up to this limit, so that a small shard is compared without delays.
+/// Unused read budget accumulates for up to this long, so that a small shard is compared without delays.
 const CREDIT: Duration = Duration::from_secs(30);
-/// The maximum delay that one read causes, even if it timed out.
+/// The longest pause that the throttle imposes after one read, even if that read timed out.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs reads one at a time in arrival order, so that a large shard does not block the others.

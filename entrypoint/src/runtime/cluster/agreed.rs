@@ -17,7 +17,7 @@ pub(crate) struct CommittedState {
     pub losses: BTreeSet<ShardRef>,
     /// The operator's pause, if one is in effect.
     pub paused: Option<Pause>,
-    /// The controller's current permissions.
+    /// The admissions and drains that the controller has currently granted.
     pub orders: Observed<ControllerOrders>,
     pub cluster_identity: Option<ClusterIdentity>,
     /// The collections whose parameters are cached from an earlier read, because Qdrant did not return them.

@@ -20,23 +20,23 @@ pub(crate) struct Timers {
     stalled: BTreeMap<TransferKey, (String, Duration)>,
     unlisted: BTreeMap<PeerId, Duration>,
     params: BTreeMap<CollectionName, CollectionParams>,
-    /// The cached result of that survey.
+    /// The cluster state that was read together with these timers, cached for the next read.
     pub cache: UnchangedCluster,
 }
 
-/// The timers during a survey that runs `step` after the previous one. Entries that the survey does not touch are
-/// dropped. A failed survey leaves the previous timers unchanged.
+/// The timers while the cluster's state is being read, `step` after the previous read. Timers that this read does not
+/// touch are dropped. A failed read leaves the previous timers unchanged.
 #[derive(Debug)]
 pub(crate) struct Running<'a> {
     before: &'a Timers,
     step: Duration,
     now: Timers,
-    /// The collections whose parameters are cached from an earlier survey.
+    /// The collections whose parameters are cached from an earlier read of the cluster.
     pub remembered: BTreeSet<CollectionName>,
 }
 
 impl Timers {
-    /// Starts a survey, `step` after the previous one.
+    /// Starts updating the timers for a new read of the cluster, `step` after the previous read.
     pub(crate) fn run(&self, step: Duration) -> Running<'_> {
         Running {
             before: self,
@@ -109,7 +109,7 @@ impl Running<'_> {
         Some(before)
     }
 
-    /// Advances the timers for a survey that was skipped because nothing has changed.
+    /// Advances the timers when reading the cluster was skipped because nothing has changed.
     pub(crate) fn go_on(&mut self) {
         self.now.clone_from(self.before);
         let inactive_for = self.now.inactive_for.values_mut();
@@ -189,7 +189,7 @@ mod tests {
             assert_eq!(running.remembered.contains(&name), response.is_err());
             timers = running.end();
         }
-        // A survey in which the collection does not exist.
+        // The cluster is read once while the collection does not exist.
         timers = timers.run(SECOND).end();
         assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
     }

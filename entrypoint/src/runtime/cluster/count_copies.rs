@@ -15,7 +15,7 @@ pub struct ReplicaCounts {
     pub short: usize,
 }
 
-/// The desired number of replicas for a shard is capped at the service's desired task count.
+/// Counts the replicas in `view`. A shard's desired number of replicas is capped at the service's desired task count.
 pub(crate) fn count(view: &ClusterView) -> ReplicaCounts {
     let tasks = view.wanted_tasks.unwrap_or(view.peers.len()).max(1);
     let mut all = ReplicaCounts::default();

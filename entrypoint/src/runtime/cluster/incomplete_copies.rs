@@ -30,7 +30,7 @@ pub(crate) struct Incomplete {
 struct PendingReplica {
     shard: ShardRef,
     to: PeerId,
-    /// The data that the source is missing, and that the target will therefore miss too.
+    /// The data that the transfer's source is missing, and that its target will therefore miss too.
     missing_data: Option<MissingData>,
 }
 
@@ -44,7 +44,7 @@ struct Entry {
 }
 
 impl Incomplete {
-    /// Loads the list that previous leaders have stored.
+    /// Loads the list of incomplete replicas that previous leaders have stored.
     ///
     /// # Errors
     /// The local Qdrant does not respond, or the stored value is invalid.
@@ -66,7 +66,7 @@ impl Incomplete {
         self.replicas.is_empty()
     }
 
-    /// Adds the findings of the replica comparison, and updates the list for transfers and removed replicas.
+    /// Adds the replicas that a comparison found incomplete, and accounts for transfers and removed replicas.
     pub(crate) fn observe(
         &mut self,
         found: &BTreeMap<ShardRef, ComparedReplicas>,
@@ -83,8 +83,8 @@ impl Incomplete {
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
                 inherit(copies, transfer.from, transfer.to);
             }
-            // Such a transfer can finish between two observations. A replica recovered from one that was being
-            // rewritten would help outvote the only replica that still has a client's write.
+            // Qdrant's own recovery can finish unobserved, so mark Dead replicas in advance. A replica copied from one
+            // that is being rewritten would help outvote the only replica that still has a client's write.
             if copies.values().any(|lack| *lack == MissingData::Unclear) {
                 let replicas = view.shard(shard).into_iter().flat_map(|it| &it.replicas);
                 let dead = ReplicaState::parse("Dead");
@@ -129,8 +129,8 @@ impl Incomplete {
         over.filter(arrived).collect()
     }
 
-    /// Call for every request sent to Qdrant, whatever the response. The target inherits the source's mark immediately,
-    /// because another controller may be the leader by the time the transfer finishes.
+    /// Call for every action sent to Qdrant, whatever the response. If a transfer's source is incomplete, its target is
+    /// marked incomplete at once, because another task may be the leader by the time the transfer finishes.
     pub(crate) fn asked(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer()
             && let Some(replicas) = self.replicas.get_mut(shard)
@@ -139,7 +139,7 @@ impl Incomplete {
         }
     }
 
-    /// Call once Qdrant has accepted the action.
+    /// Starts tracking the action's transfer, if any. Call once Qdrant has accepted the action.
     pub(crate) fn begun(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer() {
             let replicas = self.replicas.get(shard);
@@ -168,7 +168,7 @@ impl Incomplete {
         }
     }
 
-    /// Stores the list in the cluster metadata if it has changed.
+    /// Stores the list of incomplete replicas in the cluster metadata if it has changed.
     ///
     /// # Errors
     /// The write to the local Qdrant failed or timed out.
@@ -272,7 +272,7 @@ mod tests {
         let mut known = Incomplete::default();
         known.observe(&found(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
-        // Later writes hide what is missing.
+        // A later comparison finds nothing, because newer writes hide the gap. The replica stays incomplete.
         known.observe(
             &[(shard(), ComparedReplicas::new())].into(),
             &seen("Active", ""),

@@ -33,7 +33,7 @@ const AT_ONCE: usize = 8;
 pub(crate) enum SurveyError {
     #[error("cannot read the cluster state from the local Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// Planning requires the controller's records in the cluster metadata.
+    /// The controller's records in the cluster metadata, which planning requires, are unavailable.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     /// The reconcile loop has not updated the leader context recently.
@@ -43,7 +43,7 @@ pub(crate) enum SurveyError {
     NotLeader,
 }
 
-/// Reads the cluster's state, `step` after the survey that produced `timers`. Returns the view and the updated timers.
+/// Reads the cluster's state, `step` after the read that produced `timers`. Returns the view and the updated timers.
 /// Does not check whether Raft can commit.
 pub(crate) async fn survey(
     client: &Client,
@@ -54,7 +54,7 @@ pub(crate) async fn survey(
     survey_of(client, context, timers, step, None).await
 }
 
-/// Like [`survey`]. With a `focus`, other collections that were idle in the last survey are not read again.
+/// Like [`survey`], but collections that are outside `focus` and were idle last time are not read again.
 pub(crate) async fn survey_of(
     client: &Client,
     context: &LeaderContext,
@@ -161,8 +161,8 @@ async fn ask(
     })
 }
 
-/// Adds what the reconcile loop observed about the peers and the waiting tasks to `view`. Peers that it has not
-/// observed are left unchanged.
+/// Adds the reconcile loop's observations of peers and waiting tasks to `view`. Peers that the loop has not observed
+/// are left unchanged.
 pub(crate) fn add_peers(view: &mut ClusterView, context: &LeaderContext) {
     for (id, peer) in &mut view.peers {
         if let Some(seen) = context.peers.get(id) {
@@ -224,8 +224,8 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
         Some(Observed::Unknown(_)) => true,
         Some(Observed::Known(collection)) => {
             collection.shards.get(&lost.shard).is_some_and(|entry| {
-                // A loss record stays until the next loss, and the shard may have been recreated with the same id. A
-                // briefly unreachable peer must not make it count as lost again.
+                // A recorded loss stays until the next loss is written, and the shard may have been recreated with the
+                // same id. A briefly unreachable peer must not make that shard count as lost again.
                 let stays = |peer| {
                     view.peers
                         .get(peer)
@@ -277,7 +277,7 @@ async fn collections(
     if !focused {
         all = settled_collections::take(client, &mut names, timers).await;
     }
-    // The request for parameters covers all collections, so a focused survey sends it only for a new one.
+    // The request for parameters covers all collections, so a partial read sends it only if a collection is new.
     let is_new = |name: &String| !timers.knows(&name.as_str().into());
     let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {
@@ -346,8 +346,8 @@ fn collection(
         };
         shards.entry(shard).or_default().replicas.insert(peer, copy);
     }
-    // Qdrant reports the shard count, but does not list shards without replicas. Take their ids from the recorded
-    // losses first (unless the shard key was deleted), and guess the rest.
+    // Qdrant reports the shard count, but does not list shards without replicas. Take the ids of those shards from the
+    // recorded losses first (unless the shard key was deleted), and guess the rest.
     let recorded = recorded.iter().filter(|lost| lost.collection == *name);
     let recorded = recorded.map(|lost| lost.shard);
     let unlisted = recorded.clone().filter(|id| !shards.contains_key(id));

@@ -12,7 +12,7 @@ use super::agreed::Collections;
 use super::clocks::Running;
 use crate::log::chain;
 
-/// Up to this many collections are always read individually.
+/// In a cluster with at most this many collections, each collection is read individually.
 pub(crate) const FEW: usize = 20;
 
 /// Returns the idle collections among `names` and removes them from `names`.

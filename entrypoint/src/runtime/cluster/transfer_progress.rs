@@ -29,7 +29,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Fills in the progress of transfers between other peers. It stays unknown if the source does not respond.
+    /// Fills in the progress of transfers between other peers. Progress stays unknown if the source does not respond.
     pub(crate) async fn ask(&self, name: &str, seen: &mut CollectionCluster) {
         let us = self.info.peer_id;
         let without_progress = seen.transfers.iter().filter(|transfer| {

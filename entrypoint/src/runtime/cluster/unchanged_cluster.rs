@@ -1,6 +1,6 @@
 //! Caches the cluster's state, so that an unchanged cluster costs only one request.
 //!
-//! Apart from transfer progress, a survey reads only state that Raft has applied. That state cannot change while the
+//! Apart from transfer progress, the cached state is only what Raft has applied. That state cannot change while the
 //! commit index is the same and no operation is pending.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use super::agreed::{Collections, CommittedState};
 
 /// Even an idle cluster is read in full this often, in case some state changes outside Raft.
 const IDLE_TTL: Duration = Duration::from_secs(600);
-/// The cache lifetime while something is in progress, since progress changes without a Raft entry.
+/// The cache lifetime while the cluster is not idle, since transfer progress changes without a Raft entry.
 const BUSY_TTL: Duration = Duration::from_secs(2);
 
 /// The peer id, term and commit index from a `/cluster` response.
@@ -32,8 +32,8 @@ pub(crate) struct UnchangedCluster {
 }
 
 impl UnchangedCluster {
-    /// Returns the cached state if it cannot have changed in the `step` since the last survey. A zero `step`, which is
-    /// used just before a change, always bypasses the cache.
+    /// Returns the cached state if it cannot have changed in the time `step` since the last read. A zero `step`, which
+    /// is used just before changing the cluster, always bypasses the cache.
     pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<CommittedState>> {
         let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
         let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;
@@ -41,7 +41,7 @@ impl UnchangedCluster {
         self.committed.clone().filter(|_| fresh && same)
     }
 
-    /// Returns the collections that were idle in the last survey, except those in `focus`.
+    /// Returns the collections that were idle when the cluster was last read, except those in `focus`.
     pub(crate) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
         let all = self
             .committed
@@ -53,8 +53,8 @@ impl UnchangedCluster {
             .collect()
     }
 
-    /// Returns the cache after a survey that found `committed`. Qdrant briefly reports a new commit index before it
-    /// counts the operation as pending, so the long lifetime applies only once the same index was seen twice.
+    /// Returns the cache after a read that found `committed`. Qdrant briefly reports a new commit index before it
+    /// counts the operation as pending, so [`IDLE_TTL`] applies only once the same index was seen twice.
     pub(crate) fn next(
         &self,
         info: &ClusterInfo,
@@ -85,7 +85,7 @@ fn index(info: &ClusterInfo) -> Option<Index> {
     (raft.pending_operations == 0).then_some((info.peer_id, raft.term, raft.commit))
 }
 
-/// Whether everything was readable and nothing can change without a Raft entry.
+/// Whether the whole cluster state was readable, and none of it can change without a Raft entry.
 fn is_idle(committed: &CommittedState) -> bool {
     let all = committed.collections.known();
     committed.paused.is_none()
@@ -136,7 +136,7 @@ mod tests {
         }
     }
 
-    /// Returns how many seconds `committed` stays cached after two surveys, two seconds apart, have found it.
+    /// Returns how many seconds `committed` stays cached after two reads, two seconds apart, have returned it.
     fn lasts(committed: &CommittedState) -> u64 {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// Byte totals over all shards that this process has backed up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupBytes {
-    /// Read from Qdrant.
+    /// The bytes read from Qdrant.
     pub read: u64,
-    /// Added to the repository.
+    /// The bytes added to the restic repository.
     pub added: u64,
 }
 

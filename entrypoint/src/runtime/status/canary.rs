@@ -23,7 +23,7 @@ pub struct Outcome {
 pub struct Step {
     /// The operation that the step performed.
     pub name: StepName,
-    /// The duration on the slowest node.
+    /// The step's duration on the slowest node.
     pub seconds: f64,
     /// The failures, each naming its node; empty if the step succeeded.
     pub problems: Vec<String>,

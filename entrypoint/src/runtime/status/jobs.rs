@@ -18,25 +18,25 @@ use serde_json::Value;
 use super::{Backup, Outcome};
 use crate::runtime::cluster::count_copies::ReplicaCounts;
 
-/// Written by the controller.
+/// The part of the status that the controller writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ControllerStatus {
     /// The body of `/v1/plan`.
     #[serde(default)]
     pub plan: Value,
-    /// When the plan was made.
+    /// When the repair plan was made.
     #[serde(skip)]
     pub planned: Option<Instant>,
-    /// A plan exists and contains no actions.
+    /// Whether a repair plan exists and contains no actions.
     #[serde(skip)]
     pub idle: bool,
-    /// Every shard has all its replicas.
+    /// Whether every shard has all its replicas.
     #[serde(rename = "whole", default)]
     pub complete: bool,
     /// Alarms for problems that the controller cannot repair.
     #[serde(skip)]
     pub concerns: Vec<Raised>,
-    /// `None` while this task is not the leader, or cannot observe the cluster.
+    /// The latest view of the cluster; `None` while this task is not the leader or cannot observe the cluster.
     #[serde(skip)]
     pub cluster: Option<Arc<Cluster>>,
     #[serde(skip)]
@@ -49,7 +49,7 @@ pub struct ControllerStatus {
 impl ControllerStatus {
     /// Records the controller's latest view; `None` if it could not observe the cluster.
     pub fn record_view(&mut self, cluster: Option<Arc<Cluster>>) {
-        // An incomplete view neither starts nor stops the timers.
+        // A view in which some collections could not be read updates neither `repair` nor `filled`.
         if let Some(observed) = cluster.as_deref()
             && observed.report.collections_read
             && observed.report.unread.is_empty()
@@ -64,7 +64,7 @@ impl ControllerStatus {
     }
 }
 
-/// Written by the jobs that compare replicas by clocks and by content.
+/// The part of the status that the clock and content comparisons of replicas write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ComparisonStatus {
     /// The shards whose replicas differ.
@@ -73,18 +73,18 @@ pub struct ComparisonStatus {
     /// The shards that differed in repeated comparisons, which raises an alarm.
     #[serde(skip)]
     pub diverged: Vec<String>,
-    /// Findings that the controller has not consumed yet.
+    /// Results of replica comparisons that the controller has not processed yet.
     #[serde(skip)]
     pub lacks: BTreeMap<ShardRef, ComparedReplicas>,
-    /// When each replicated shard's last full comparison ended; until then, when this leader first saw it.
+    /// When each replicated shard was last fully compared or, if it never was, when this leader first saw the shard.
     #[serde(skip)]
     pub compared: BTreeMap<ShardRef, Instant>,
-    /// The number of points that this task's comparisons have read.
+    /// The number of points that this task has read to compare replicas.
     #[serde(skip)]
     pub compared_points: u64,
 }
 
-/// Written by the backup scheduler, and by a final backup.
+/// The part of the status that the backup scheduler and the final backup write.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// The backup in progress. The node report announces it, so that the other tasks take part.
@@ -104,7 +104,7 @@ pub struct BackupStatus {
     pub missed: u64,
 }
 
-/// Written by the restore job.
+/// The part of the status that the restore job writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreStatus {
     /// What the restore is doing or waiting for; empty if no restore is running.
@@ -113,7 +113,7 @@ pub struct RestoreStatus {
     /// The text of the `restore_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// Repair does not modify these collections while their replicas are being loaded.
+    /// The collections whose replicas the restore is loading. The controller does not repair them meanwhile.
     #[serde(skip)]
     pub filling: BTreeSet<CollectionName>,
     /// The numbers of restored and total collections in the last restore.
@@ -121,13 +121,13 @@ pub struct RestoreStatus {
     pub progress: Option<(usize, usize)>,
 }
 
-/// Written by the scheduler of backup verifications.
+/// The part of the status that the scheduler of backup verifications writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct VerificationStatus {
-    /// The time since the last verifications.
+    /// The time since backups were last verified.
     #[serde(rename = "proofs", default)]
     pub ages: Option<VerificationAges>,
-    /// What the next verification waits for, or why the last one had no result.
+    /// What the next backup verification is waiting for, or why the last verification had no result.
     #[serde(rename = "proof", default)]
     pub waits: String,
     /// The text of the `verification_fails` alarm.
@@ -136,19 +136,19 @@ pub struct VerificationStatus {
     /// The verifier's texts for the `backups_need_attention` alarm.
     #[serde(skip)]
     pub attention: Vec<String>,
-    /// The suspect restic packs for which every backup has been verified again. Retention waits for any other suspect
-    /// pack.
+    /// The missing or corrupt restic packs whose effect on every backup has been verified. Pruning is postponed while
+    /// any other pack is suspect.
     #[serde(skip)]
     pub checked_packs: std::collections::BTreeSet<String>,
 }
 
-/// Written by the canary.
+/// The part of the status that the canary writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CanaryStatus {
     /// The result of this task's last canary run.
     #[serde(rename = "canary", default)]
     pub last: Option<Outcome>,
-    /// Why the canary has not run since then.
+    /// Why the canary is being skipped, if it is.
     #[serde(skip)]
     pub rests: Option<String>,
 }
@@ -171,7 +171,7 @@ pub struct Cluster {
 pub struct Repair {
     /// When the current period of under-replication began, if there is one.
     pub since: Option<Instant>,
-    /// The duration of the previous period.
+    /// How long the previous period of under-replication lasted.
     pub last: Option<Duration>,
 }
 

@@ -92,10 +92,10 @@ pub struct Status {
     pub lost_log_lines: usize,
     /// The state of the Qdrant process.
     pub child: serde_json::Value,
-    /// The oldest Qdrant version among the members. Backup files must be compatible with it.
+    /// The oldest Qdrant version among the members. Backup files must be compatible with that version.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant: Observed<String>,
-    /// A member that cannot restore from another cluster's store.
+    /// A member whose entrypoint is too old to restore from another cluster's store.
     #[serde(skip)]
     pub outdated_member: Option<TaskId>,
     /// The peers that responded to this task's last probe.
@@ -104,7 +104,7 @@ pub struct Status {
     /// When Qdrant was closed to clients for the final backup.
     #[serde(skip)]
     pub shut: Option<Instant>,
-    /// The last decision record.
+    /// The reconcile loop's latest decision and the observations behind it, as JSON.
     pub decision: serde_json::Value,
     #[serde(flatten)]
     pub controller: ControllerStatus,
@@ -207,7 +207,7 @@ pub struct Raft {
     pub committed: Instant,
     /// The number of committed entries that are not applied yet.
     pub pending: u64,
-    /// The leader according to this node.
+    /// The Raft leader according to this node.
     pub leader: Option<PeerId>,
     /// The number of current peers to which the last Raft message could not be sent.
     pub failing: usize,
@@ -224,7 +224,7 @@ pub struct Peer {
 #[derive(Clone, Debug)]
 pub(crate) struct SharedStatus {
     pub status: Status,
-    /// When an iteration last started or finished observing.
+    /// When an iteration of the reconcile loop last started, or finished collecting its observations.
     pub last_progress: Instant,
 }
 

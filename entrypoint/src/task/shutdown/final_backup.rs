@@ -3,7 +3,7 @@
 //! Qdrant 1.19 cannot lock out writes, and a failed readiness check only stops clients that respect it. Qdrant is
 //! therefore restarted where no client can reach it, so that every acknowledged write is in the backup.
 //!
-//! The backup never uses the time reserved for stopping Qdrant; it is cancelled if it does not finish before then.
+//! The backup is cancelled if it would run into the time that is reserved for stopping Qdrant.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -43,16 +43,16 @@ pub(crate) struct FailedHandOver {
     pub(crate) futile: HandOverHopeless,
     pub(crate) seen: Observation,
     pub(crate) collections: Collections,
-    /// The controller is paused or in dry-run mode.
+    /// Whether the controller is paused or in dry-run mode.
     pub(crate) held: bool,
 }
 
 /// The result of stopping Qdrant for a final backup, whether or not the backup succeeded.
 pub(crate) struct FinalBackupResult {
     pub(crate) stopped: Stopped,
-    /// The clean-shutdown record was written.
+    /// Whether the clean-shutdown record was written.
     pub(crate) recorded: bool,
-    /// The other tasks completed the handover in the meantime.
+    /// Whether the other tasks took over this task's replicas during the final backup.
     pub(crate) handed_over: bool,
 }
 
@@ -148,7 +148,7 @@ impl Task {
         })
     }
 
-    /// Starts Qdrant isolated from clients and peers and backs it up. Also returns whether it is the only voter.
+    /// Starts Qdrant isolated from clients and peers and backs it up. Also returns whether Qdrant is the only voter.
     async fn back_up_isolated(
         &mut self,
         label: &DataLabel,
@@ -237,7 +237,8 @@ impl Task {
         recorded.is_ok()
     }
 
-    /// Updates the local data label before the store, because a task that finds the record restores immediately.
+    /// Marks the generation as ended in the local data label, and only then writes the clean-shutdown record: a task
+    /// that finds the record in the store restores immediately.
     async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
         let store = self.store_records.observe(Depth::Generations).await;
         let disk = self.disk.observe()?;
@@ -262,8 +263,8 @@ impl Task {
     }
 }
 
-/// Chooses which of Qdrant's two exits to report. A clean first exit has already flushed the data, so it wins over a
-/// second exit that was forced, possibly during startup.
+/// Qdrant exits twice around a final backup; this chooses which exit to report. A clean first exit has already flushed
+/// the data, so it wins over a second exit that was forced, possibly during startup.
 pub(crate) fn better(first: Stopped, second: Option<Stopped>) -> Stopped {
     let clean = |stopped: &Stopped| !stopped.forced && stopped.exit.exit_code() == 0;
     match second {

@@ -1,6 +1,6 @@
 //! Makes one shared final backup when several tasks stop at the same time.
 //!
-//! The backup never uses the time reserved for stopping Qdrant; it is cancelled if it does not finish before then.
+//! The backup is cancelled if it would run into the time that is reserved for stopping Qdrant.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -37,11 +37,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of this task's attempt at a shared final backup.
 enum Outcome {
-    /// This backup holds the data of all participants.
+    /// The given backup was made, and holds the data of all participants.
     Made(BackupId),
     /// The other tasks took over this task's replicas, and its peer has left Raft.
     Out,
-    /// This peer is not stopping, so no final backup is needed.
+    /// The given peer keeps running, so no final backup is needed.
     GoesOn(PeerId),
     /// The only other peer is dead, and every shard has a replica on this task.
     Left,
@@ -79,7 +79,7 @@ impl Task {
         self.shared_status.send_modify(|shared_status| {
             let status = &mut shared_status.status;
             status.shut = Some(at);
-            // These describe the process that has just exited.
+            // The Raft role and voter status belonged to the Qdrant process that has just exited.
             (status.is_voter, status.role) = (None, None);
         });
         let left = budget.hand_over_left(began.elapsed());
@@ -87,7 +87,7 @@ impl Task {
             Ok(made) => made,
             Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
         };
-        // The coordinating task may have finished the backup and exited before this task learned of it.
+        // The coordinating task may have finished the backup and exited without this task noticing, so check the store.
         let made = match made {
             Err(why) => {
                 let request_timeout = self.config.probe_timeout;
@@ -137,7 +137,8 @@ impl Task {
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
         Some(FinalBackupResult {
             stopped: better(first, second),
-            // This task cannot know whether all others have stopped, so the next task must wait for the loss timeout.
+            // This task cannot know whether all other tasks have stopped, so it writes no clean-shutdown record, and
+            // the next task must wait for the loss timeout.
             recorded: false,
             handed_over,
         })
@@ -183,7 +184,7 @@ impl Task {
             if verdict != SharedBackupDecision::Out && observed.decision.action == Action::Kill {
                 bail!("{}", observed.decision.reason);
             }
-            // Cancel the backup while a peer still accepts writes: it would miss them.
+            // Cancel the backup while any peer still accepts writes, which the backup would miss.
             let open = matches!(
                 verdict,
                 SharedBackupDecision::Wait(SharedBackupWaits::Open(_))
@@ -255,7 +256,7 @@ impl Task {
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
-            // Measured at the time of the last probe, so that it is comparable with the other tasks' values.
+            // How long Qdrant had been closed to clients at the last probe, when the other tasks reported their values.
             since: shut.map_or(Duration::ZERO, |at| {
                 self.observer.asked().saturating_duration_since(at)
             }),

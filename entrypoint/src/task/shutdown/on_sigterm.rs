@@ -25,7 +25,7 @@ use crate::task::shutdown::final_backup::FailedHandOver;
 use crate::task::{ObservedRound, Task};
 
 struct HandOverResult {
-    /// Qdrant must stop without lingering, for example because it could disrupt the cluster with elections.
+    /// Qdrant must stop at once rather than keep serving, for example because its elections could disrupt the cluster.
     stop_now: bool,
     /// The other tasks have yet to detect that this peer is gone, so its member record must stay.
     missed: bool,
@@ -61,7 +61,7 @@ impl Task {
             handed_over,
             ..
         } = ended;
-        // The controller no longer has to keep this peer in Raft for its clients.
+        // Tell the controller that it no longer has to keep this peer in Raft for the sake of its clients.
         self.shared_status
             .send_modify(|shared_status| shared_status.status.details.lingers = Some(false));
         self.leadership.send_replace(None);
@@ -88,7 +88,7 @@ impl Task {
             .await
             .or(last.map(|last| last.stopped));
         if !missed {
-            // Removing the member record spares the other tasks a timeout. If the store hangs, they wait it out.
+            // Removing the member record spares the other tasks a timeout. If the store hangs, they just wait longer.
             let left = budget.grace(began.elapsed()).min(self.config.probe_timeout);
             if let Ok(Err(error)) = timeout(left, self.store_records.remove_own_record()).await {
                 tracing::debug!(
@@ -115,7 +115,7 @@ impl Task {
         }
     }
 
-    /// Reports whether this peer should stay in Raft for clients that still have its address.
+    /// Publishes in the node report whether this peer should stay in Raft for clients that still have its address.
     fn linger(&self, began: Instant) {
         let lingers = !self.stop_budget.in_raft_left(began.elapsed()).is_zero();
         self.shared_status.send_if_modified(|shared_status| {
@@ -157,7 +157,7 @@ impl Task {
                         "Handover complete; this peer has left Raft"
                     );
                     return HandOverResult {
-                        // A suspended Qdrant serves no clients, so there is no reason to linger.
+                        // A suspended Qdrant serves no clients, so there is no reason to delay stopping it.
                         stop_now: !quiet || self.qdrant.suspension().is_suspended(),
                         missed,
                         handed_over: true,
@@ -199,7 +199,7 @@ impl Task {
                 .reconcile_interval
                 .max(self.config.heartbeat / 4);
             let pause = pause.min(left(began, self));
-            // Wake up when the linger period ends, to report that without delay.
+            // Wake up as soon as this peer no longer needs to stay in Raft, to tell the controller without delay.
             let lingers = self.stop_budget.in_raft_left(began.elapsed());
             let pause = match lingers.is_zero() {
                 true => pause,
@@ -229,7 +229,7 @@ impl Task {
         let record = decision_log::decision(&observed.seen, &observed.decision);
         let alarms = self.alarms(&observed.seen, &observed.decision);
         self.publish(&observed.seen, &observed.decision, &record, alarms);
-        // Qdrant queries other peers about remote shards, and they may have stopped already.
+        // This read needs a timeout: Qdrant queries other peers about remote shards, and they may have stopped already.
         let copies = observe_cluster::read_replicas(self.qdrant.client());
         let collections = match timeout(self.config.probe_timeout, copies).await {
             Ok(collections) => collections,
@@ -240,7 +240,7 @@ impl Task {
 
     async fn paused(&self) -> bool {
         let asked = timeout(self.config.probe_timeout, pause::read(self.qdrant.client())).await;
-        // If the pause cannot be read, assume that there is none: attempting the handover only costs time.
+        // If the pause cannot be read, assume that the controller is not paused: a futile handover only costs time.
         matches!(asked, Ok(Ok(Some(_))))
     }
 
