@@ -102,7 +102,7 @@ pub fn may_begin(input: &CanaryInput) -> Result<(), CanaryPause> {
     }
 }
 
-/// The state of a collection, read just before it is deleted.
+/// The state of a suspected canary collection, read just before it is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leftover<'a> {
     /// The collection's name.

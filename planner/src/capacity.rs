@@ -16,7 +16,7 @@ const WINDOW: Duration = hours(1);
 const MIN_WINDOW: Duration = Duration::from_secs(20 * 60);
 /// The minimum interval between stored samples.
 const SAMPLE: Duration = Duration::from_secs(60);
-/// With less free space than this, in bytes or as a fraction of the size, the resource counts as full.
+/// A disk with fewer free bytes than this, or less than `RESERVE_PART` of its size free, counts as full.
 const RESERVE: u64 = 512 << 20;
 const RESERVE_PART: f64 = 0.02;
 

@@ -35,13 +35,13 @@ pub struct Decision {
     pub generation: Option<GenerationId>,
     /// Qdrant must be suspended, because its peer may have been removed without its knowledge.
     pub suspend: bool,
-    /// Renew the lease of our claim with the next heartbeat.
+    /// Whether to renew the lease of this task's claim with the next heartbeat.
     pub renew_lease: bool,
     /// Make a probe write to check whether Raft still commits.
     pub probe_commit: bool,
     /// Whether the load balancer may send traffic to this task.
     pub ready: Result<(), NotReady>,
-    /// Report to other tasks that nothing has committed here for the loss timeout.
+    /// Whether to report to other tasks that no Raft write has committed on this node for the loss timeout.
     pub quorum_lost: bool,
     /// The last known commit index, to report to other tasks.
     pub commit: Option<u64>,
@@ -87,17 +87,17 @@ pub enum Action {
     /// Claim a new, empty cluster: write the data label (stage `Founding`) with a new token, then create the store
     /// identity and the claim.
     Claim {
-        /// The number to claim.
+        /// The generation number to claim.
         number: u64,
-        /// The formed generation it follows.
+        /// The formed generation that the new one follows.
         previous: Option<GenerationId>,
-        /// Either `Found` or `Restore`.
+        /// Whether the new cluster starts empty (`Found`) or from the backups (`Restore`).
         mode: ClaimMode,
     },
     /// Claim a generation for quorum recovery: record the claim in the data label with a new token, then create it in
     /// the store.
     ClaimRecovery {
-        /// The number to claim.
+        /// The generation number to claim.
         number: u64,
         /// The generation that lost its quorum.
         previous: GenerationId,
@@ -114,7 +114,7 @@ pub enum Action {
     RepeatClaim,
     /// Record the outcome `abandoned` for an open claim.
     Abandon {
-        /// The claim's number.
+        /// The claimed generation number.
         number: u64,
         /// A human-readable reason.
         why: String,
@@ -123,18 +123,18 @@ pub enum Action {
     Form,
     /// Advance the data label to stage `Member` of this formed generation.
     Settle(ClusterIdentity),
-    /// Start Qdrant as the first peer of our claimed generation.
+    /// Start Qdrant as the first peer of the generation that this task has claimed.
     StartFounder,
-    /// Mark the disk as joining this generation and start Qdrant with this peer as bootstrap.
+    /// Mark the disk as joining this generation, and start Qdrant with the member at `via` as its bootstrap peer.
     StartJoiner {
         /// The generation, as read from the peer's cluster metadata.
         formed: ClusterIdentity,
-        /// The peer's address.
+        /// The address of the member to join through.
         via: IpAddr,
         /// The peer's URI for `--bootstrap`.
         uri: String,
     },
-    /// Start Qdrant with the data of this disk.
+    /// Start Qdrant as an existing member, with the data and Raft state on this disk.
     StartMember,
     /// Record on disk that this peer has left the old generation, and start Qdrant with `--reinit` as the only voter
     /// of the claimed one.
@@ -143,17 +143,17 @@ pub enum Action {
     StopForClaim(HoldMark),
     /// Remove a failed quorum recovery claim from the data label. Only valid if the Raft state was not reset.
     Resume,
-    /// Mark the disk as rejoining, and start Qdrant with `--reinit` and this peer as bootstrap. This keeps the data and
-    /// resets the Raft state.
+    /// Mark the disk as rejoining, and start Qdrant with `--reinit` and the member at `via` as its bootstrap peer. This
+    /// keeps the data and resets the Raft state.
     StartRejoin {
         /// The generation, as read from the peer's cluster metadata.
         formed: ClusterIdentity,
-        /// The peer's address.
+        /// The address of the member to rejoin through.
         via: IpAddr,
         /// The peer's URI for `--bootstrap`.
         uri: String,
     },
-    /// Complete a rejoin: drop the local replicas that a settled member also holds, because they may have missed
+    /// Complete a rejoin: drop the local replicas that a member in `settled` also holds, because they may have missed
     /// writes, then advance the data label to stage `Member`.
     FinishRejoin {
         /// The generation that was rejoined.
@@ -165,29 +165,29 @@ pub enum Action {
     Publish(ClusterIdentity),
     /// Clear the data label's `restore` flag, because the restore has finished.
     FinishRestore,
-    /// Write identity, claim and outcome of our generation into a store that lost them.
+    /// Rewrite the store identity and this generation's claim and outcome in a store that has lost them.
     Recreate(ClusterIdentity),
     /// Kill Qdrant with SIGKILL, because it must stop serving immediately.
     Kill,
-    /// Have Qdrant replace its view of the cluster with a snapshot of the leader's.
+    /// Make Qdrant replace its view of the cluster with a Raft snapshot from the leader.
     RequestRaftSnapshot,
-    /// Remove Qdrant's files and our data label from the disk.
+    /// Delete Qdrant's files and the data label from the disk.
     Discard(DiscardReason),
-    /// Quarantine Qdrant's files and remove our data label.
+    /// Quarantine Qdrant's files and remove the data label.
     Quarantine(QuarantineReason),
 }
 
 /// Why data is quarantined. Quarantine deletes nothing, but the task starts over as an empty node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QuarantineReason {
-    /// A higher generation is formed.
+    /// A newer generation has replaced the one that this disk's data belongs to.
     Superseded {
         /// The generation that replaced this disk's.
         newer: GenerationId,
     },
     /// This peer was removed, and every shard is fully replicated without it.
     Removed {
-        /// The address of the leader that reports this.
+        /// The address of the leader that reports the cluster as fully replicated without this peer.
         leader: IpAddr,
     },
     /// Qdrant cannot run with the data, and the controller permits the quarantine.
@@ -210,7 +210,7 @@ pub enum DiscardReason {
         /// The generation that this task tried to claim.
         generation: GenerationId,
     },
-    /// There is no collection on this disk, and this Qdrant must not run again.
+    /// The disk holds no collections, and its Qdrant must not run again.
     Dataless,
 }
 

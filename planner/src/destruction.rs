@@ -79,8 +79,8 @@ pub fn may_discard(
                 (_, Some(entry)) if entry.claim.token != generation.token => {
                     refuse("the claim belongs to another task")
                 }
-                // Any outcome other than our own `formed` ends the claim: it was abandoned, or a late write from
-                // before the store was wiped took its place.
+                // Any outcome other than this claim's own `formed` ends the claim: it was abandoned, or a late write
+                // from before the store was wiped took its place.
                 (_, Some(entry))
                     if entry.outcome.is_some() && entry.formed(generation.number).is_none() =>
                 {
@@ -185,11 +185,11 @@ pub fn may_form(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refuse
 pub struct SoleVoter {
     /// The local peer id.
     pub peer: PeerId,
-    /// The peers in its Raft configuration.
+    /// The peers in the local Qdrant's Raft configuration.
     pub peers: BTreeSet<PeerId>,
-    /// Whether it is a voter and the leader.
+    /// Whether the local Qdrant is a voter and the leader.
     pub leads: bool,
-    /// Whether a write committed. In isolation, that proves that it is the only voter.
+    /// Whether a write committed. In isolation, that proves that the local Qdrant is the only voter.
     pub commits: bool,
 }
 
@@ -332,8 +332,8 @@ pub fn may_rejoin(
     }
 }
 
-/// Whether the Raft state on this disk already belongs to the generation being rejoined. Either the term shows it
-/// ([`GenerationId::first_term`]), or the voters no longer include any peer that the recovery left behind.
+/// Whether the Raft state on this disk already belongs to the generation being rejoined. Either the Raft term is in its
+/// range ([`GenerationId::first_term`]), or the voters no longer include any peer that quorum recovery excluded.
 pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -> bool {
     let by_term = disk.term >= generation.first_term();
     let comparable = !mark.left.is_empty() && !disk.voters.is_empty();
@@ -382,7 +382,8 @@ pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Re
     }
 }
 
-/// Checks that the local replica of a shard may be dropped after a rejoin, because a settled member also holds one.
+/// Checks that the local replica of a shard may be dropped after a rejoin, because one of the stable, up-to-date
+/// members in `settled` also holds one.
 ///
 /// `active_at` are the other peers that the cluster lists with an Active replica of the shard.
 pub fn may_drop_own_copy(

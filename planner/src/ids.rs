@@ -25,7 +25,7 @@ text_id! {
     TaskId
 }
 text_id! {
-    /// A random string that uniquely identifies a claim.
+    /// A random string that uniquely identifies a claim, a backup request or a restore job.
     Token
 }
 text_id! {

@@ -42,7 +42,7 @@ impl Observation {
 pub struct Disk {
     /// The data label; `None` if no generation has used this disk.
     pub label: Option<DataLabel>,
-    /// Raft state with a term above 0: Qdrant has been a member (docs/qdrant.md).
+    /// Whether the Raft term on disk is above 0, which shows that Qdrant has been a member (docs/qdrant.md).
     pub joined: bool,
     /// At least one collection directory exists. Every peer has a directory for every collection, so even a node
     /// without shards can tell that the cluster holds data.
@@ -61,13 +61,13 @@ pub struct Disk {
     pub term: u64,
     /// The address of this peer in the Raft state.
     pub address: Option<IpAddr>,
-    /// Why the Raft state of a member is missing or corrupt. The fields above then describe the last
-    /// one that could be read.
+    /// Why a member's Raft state on disk is missing or corrupt. The other Raft fields then describe the last state that
+    /// could be read.
     pub raft_damage: Option<String>,
 }
 
 impl Disk {
-    /// A new disk.
+    /// The state of a disk that Qdrant has never used.
     pub const EMPTY: Self = Self {
         label: None,
         joined: false,
@@ -115,7 +115,7 @@ pub struct Store {
 /// A generation's clean-shutdown record, with the current state of its final backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReadCleanShutdown {
-    /// The record as stored.
+    /// The clean-shutdown record as read from the store.
     pub end: CleanShutdown,
     /// The final backup has a manifest and no tombstone, and no later backup has a manifest.
     pub is_newest: bool,
@@ -149,7 +149,7 @@ impl Generation {
 }
 
 impl Store {
-    /// The highest formed generation: rule R1.
+    /// The identity of the highest formed generation, which is the current cluster (R1).
     pub fn formed(&self) -> Option<&ClusterIdentity> {
         self.highest_formed().map(|(_, formed)| formed)
     }
@@ -170,7 +170,7 @@ impl Store {
         }
     }
 
-    /// The highest claim, when it is still undecided.
+    /// The highest claimed generation and its number, if that claim has no outcome yet.
     pub fn undecided(&self) -> Option<(u64, &Generation)> {
         let (number, generation) = self.generations.last_key_value()?;
         generation
@@ -179,7 +179,7 @@ impl Store {
             .then_some((*number, generation))
     }
 
-    /// The number that the next claim takes.
+    /// The generation number for the next claim.
     pub fn next_number(&self) -> u64 {
         self.generations
             .last_key_value()
@@ -208,11 +208,11 @@ pub enum Probe {
     /// An entrypoint returned a node report. It counts as a confirmed member only if its cluster metadata holds a
     /// cluster identity.
     Task {
-        /// The task's own account of its state.
+        /// The node report that the task returned.
         report: Box<NodeReport>,
-        /// The cluster identity in its Qdrant's cluster metadata. Read only if the task reports that it is a member.
+        /// The cluster identity in the probed task's cluster metadata. Read only if the task reports being a member.
         cluster_identity: Option<ClusterIdentity>,
-        /// The controller's orders in its Qdrant's cluster metadata; `None` if they were not requested or not readable.
+        /// The controller's orders in the probed task's cluster metadata; `None` if not requested or not readable.
         orders: Option<ControllerOrders>,
     },
     /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
@@ -233,11 +233,11 @@ pub enum Probe {
     reason = "only a few values exist, and only for one iteration"
 )]
 pub enum Child {
-    /// Not running, and may be started.
+    /// Qdrant is not running, and may be started.
     Stopped,
-    /// Not running, and the restart backoff has not elapsed. Holds a description of the last exit.
+    /// Qdrant is not running, and the restart backoff has not elapsed. Holds a description of the last exit.
     Backoff(String),
-    /// Running, with the status from its REST API. The status is unknown while Qdrant loads or joins.
+    /// Qdrant is running. Holds the status from its REST API, which is unknown while Qdrant loads or joins.
     Running(Observed<Qdrant>),
 }
 
@@ -246,28 +246,28 @@ pub enum Child {
 pub struct Qdrant {
     /// The local peer id.
     pub peer_id: PeerId,
-    /// Whether it is the leader and has committed its first entries: `leader == peer_id`, `commit >= 2`, and it lists
-    /// itself as a peer (docs/qdrant.md).
+    /// Whether the local Qdrant is the Raft leader and has committed its first entries: `leader == peer_id`,
+    /// `commit >= 2`, and it lists itself as a peer (docs/qdrant.md).
     pub leads: bool,
-    /// Whether it knows of any leader.
+    /// Whether the local Qdrant knows of a Raft leader, which may be itself.
     pub has_leader: bool,
-    /// Whether it is a Raft voter, as opposed to a learner.
+    /// Whether the local Qdrant is a Raft voter, as opposed to a learner.
     pub is_voter: bool,
-    /// The peers in its Raft configuration.
+    /// The peers in the local Qdrant's Raft configuration.
     pub peers: BTreeSet<PeerId>,
-    /// Whether its consensus thread has exited, either on removal from the cluster or on an error.
+    /// Whether Qdrant's consensus thread has exited, either on removal from the cluster or on an error.
     pub consensus_stopped: bool,
-    /// Whether its `/readyz` returns 200. Once it does, Qdrant never reverts it (docs/qdrant.md).
+    /// Whether Qdrant's own `/readyz` returns 200. Once it does, Qdrant never reverts it (docs/qdrant.md).
     pub ready: bool,
-    /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in its cluster metadata.
+    /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in the local Qdrant's cluster metadata.
     pub cluster_identity: Observed<Option<ClusterIdentity>>,
-    /// Whether the last probe write committed; `None` if none was requested.
+    /// Whether the last probe write, which tests that Raft works, committed; `None` if none was requested.
     pub commits: Option<bool>,
-    /// Its Raft commit index.
+    /// The local Qdrant's Raft commit index.
     pub commit: u64,
-    /// The controller's orders, from its cluster metadata.
+    /// The controller's orders, from the local Qdrant's cluster metadata.
     pub orders: Observed<ControllerOrders>,
-    /// Whether its cluster metadata records that the restore into this generation has finished. Read only while the
+    /// Whether the cluster metadata records that the restore into this generation has finished. Read only while the
     /// data label's `restore` flag is set.
     pub restored: Observed<bool>,
 }

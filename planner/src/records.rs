@@ -30,7 +30,7 @@ pub const FORMAT: u32 = 1;
 /// The key of [`ClusterIdentity`] in Qdrant's cluster metadata (`/cluster/metadata/keys/…`).
 pub const CLUSTER_IDENTITY_KEY: &str = "entrypoint.generation";
 
-/// The key that a member writes, waiting for the commit, to test whether Raft still works.
+/// The cluster metadata key that a member writes, waiting for the commit, to test whether Raft still works.
 pub const PROBE_KEY: &str = "entrypoint.probe";
 
 /// The key of [`ControllerOrders`] in Qdrant's cluster metadata.
@@ -69,9 +69,9 @@ pub struct Claim {
     pub format: u32,
     /// Uniquely identifies this claim.
     pub token: Token,
-    /// What the claimant is about to do.
+    /// How the claimed generation starts: empty, from a backup, or by quorum recovery.
     pub mode: ClaimMode,
-    /// The claimant.
+    /// The task that made the claim.
     pub task: TaskId,
     /// Where the claimant's Qdrant will listen for its peers.
     pub uri: String,
@@ -99,7 +99,7 @@ pub struct Claim {
 pub struct Lease {
     /// Format of this record.
     pub format: u32,
-    /// The claim that is renewed.
+    /// The token of the claim whose lease this is.
     pub token: Token,
     /// Incremented on each renewal. Observers measure on their own clocks how long it stays unchanged.
     #[serde(rename = "beat")]
@@ -135,7 +135,7 @@ pub struct ClusterIdentity {
     pub store_id: StoreId,
     /// The generation's number and token.
     pub generation: GenerationId,
-    /// The generation it followed.
+    /// The previous generation; `None` for the first.
     pub previous: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation.
     pub founder: PeerId,
@@ -149,8 +149,8 @@ pub struct ClusterIdentity {
     /// The survivors whose data may be stale; see [`Claim::behind`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
-    /// The generation started with a restore, or inherited one, that had not finished when this was written. No task
-    /// serves until it has.
+    /// The generation started with a restore, or inherited one, that had not finished when this record was written. No
+    /// task serves clients until the restore has finished.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restore: bool,
 }

@@ -26,12 +26,11 @@ pub struct Restarts {
 /// When to restart Qdrant after an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restart {
-    /// How long to wait before the next start: `min`, doubled with every exit of the streak, up to
-    /// `max`.
+    /// How long to wait before the next start: `min`, doubled with every consecutive exit, up to `max`.
     pub delay: Duration,
     /// The number of consecutive exits with no stable run between them, including this one.
     streak: u32,
-    /// Whether the streak has reached `CRASH_LOOP`.
+    /// Whether Qdrant has exited often enough in a row to count as a crash loop.
     pub crash_loop: bool,
 }
 

@@ -21,15 +21,15 @@ pub struct Utc(u64);
 pub struct Civil {
     /// The four-digit year.
     pub year: u64,
-    /// 1 to 12.
+    /// The month, from 1 to 12.
     pub month: u64,
-    /// 1 to 31.
+    /// The day of the month, from 1 to 31.
     pub day: u64,
-    /// 0 to 23.
+    /// The hour, from 0 to 23.
     pub hour: u64,
-    /// 0 to 59.
+    /// The minute, from 0 to 59.
     pub minute: u64,
-    /// 0 to 59.
+    /// The second, from 0 to 59.
     pub second: u64,
 }
 

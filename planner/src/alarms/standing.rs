@@ -8,9 +8,9 @@ use crate::ids::PeerId;
 use crate::repair::cluster_view::Peer;
 use crate::repair::liveness::Liveness;
 
-/// A single failed probe or a briefly missing replica does not raise an alarm.
+/// How long a node must be unreachable, or a replica missing, before an alarm is raised.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// The time allowed for a backup to run, on top of the backup intervals.
+/// The time allowed for a backup to run, on top of two backup intervals, before `backup_overdue` is raised.
 const BACKUP_DURATION: Duration = Duration::from_secs(600);
 
 /// Raises `node_silent` for an unreachable or hung node, unless the node has announced that it is shutting down.

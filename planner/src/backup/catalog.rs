@@ -38,10 +38,10 @@ pub enum BackupState {
     Unfinished {
         /// Whether the backup is still running.
         under_way: bool,
-        /// How long the observer has seen the backup in this state, by its own clock.
+        /// How long this task has seen the backup unfinished, by its own clock.
         age: Duration,
     },
-    /// The folder is empty.
+    /// The backup's folder is empty.
     Bare,
     /// The folder belongs to another cluster, has no plan, or has an invalid record. Holds the reason.
     Foreign(String),
@@ -219,8 +219,8 @@ pub(super) fn newest_of_all(backups: &[KnownBackup]) -> Option<(BackupId, &Backu
         .max_by_key(|(id, _)| *id)
 }
 
-/// Builds the schedule's input from the stored backup plans, each paired with whether it has a tombstone. Manual
-/// backups are ignored.
+/// Collects the scheduled and final backups for the backup schedule. Each item of `plans` is a stored backup plan and
+/// whether that backup has a tombstone. Manual backups are ignored.
 pub fn scheduled_backups<'a>(
     plans: impl IntoIterator<Item = (&'a BackupPlan, bool)>,
 ) -> ScheduledBackups {

@@ -12,7 +12,7 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::refusal::RecordRefusal;
 use crate::records::backup::{BackupManifest, BackupPlan, Tombstone, VerificationRecord};
 
-/// The result of reading one record.
+/// The result of reading one of a backup's records from the store.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordRead<R> {
     /// The record does not exist.
@@ -36,7 +36,7 @@ pub struct BackupFolder {
     pub manifest: RecordRead<BackupManifest>,
     /// The result of reading `tombstone.json`.
     pub tombstone: RecordRead<Tombstone>,
-    /// Whether a pin exists, valid or not.
+    /// Whether the folder has a `pin.json`, valid or not, which protects the backup from deletion.
     pub pinned: bool,
     /// The verification records. Invalid ones are skipped, so that a record written by a newer version cannot prevent
     /// an older version from restoring the backup.
@@ -47,7 +47,7 @@ pub struct BackupFolder {
     pub under_way: bool,
     /// Whether a restore is reading the backup.
     pub restoring: bool,
-    /// How long the observer has seen the backup in this state, by its own clock.
+    /// How long this task has seen the backup in its current state, by its own clock.
     pub age: Duration,
 }
 

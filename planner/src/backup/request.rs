@@ -17,9 +17,9 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupScope, Requester};
 use crate::time::Utc;
 
-/// Older requests are dropped, because the requester is unlikely to be waiting any more.
+/// A backup request older than this is dropped, because the requester is unlikely to be waiting any more.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
-/// Only one request can be pending. A new request cannot replace one that is younger than this.
+/// A new backup request cannot replace a pending one that is younger than this. Only one can be pending.
 pub const HOLDS_PLACE_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// A request for a manual backup.
@@ -156,8 +156,8 @@ pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestD
     }
 }
 
-/// The ID for an unscheduled backup: the second in which it was requested, or the first second after all existing IDs.
-/// Scheduled times are skipped.
+/// The ID for an unscheduled backup: the second in which it was requested, or the first second after all existing IDs
+/// if that is later. Seconds that are reserved for scheduled backups are skipped.
 pub fn requested_backup_id(at: Utc, latest: Option<BackupId>, interval: Interval) -> BackupId {
     let after = |latest: BackupId| latest.time().plus(Duration::from_secs(1));
     let free = latest.map_or(at, after);

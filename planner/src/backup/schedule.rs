@@ -219,7 +219,8 @@ impl ScheduleInput {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSchedule {
     interval: Interval,
-    /// The latest scheduled time that has a backup, was counted as missed, or precedes this controller's start.
+    /// The latest scheduled time that is accounted for: it has a backup, was counted as missed, or precedes this
+    /// controller's start.
     settled: Utc,
 }
 

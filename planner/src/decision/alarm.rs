@@ -76,7 +76,7 @@ pub enum Alarm {
     },
     /// The store lost the running generation's records, and conflicting records prevent recreating them.
     Unrecorded(GenerationId),
-    /// The cluster is lost, and quarantined data on this task blocks a new one.
+    /// The cluster is lost, and quarantined data on this task prevents bootstrapping a new one.
     QuarantinedDataBlocks,
     /// Qdrant cannot run with the data on this disk. The data is kept.
     CannotRun(String),

@@ -22,7 +22,7 @@ pub enum Reason {
     MayRestoreFinal(GenerationId, BackupId),
     /// This disk's generation shut down with this final backup, so its data can only run in a new generation.
     CleanShutdown(BackupId),
-    /// There are not yet enough consecutive DNS responses.
+    /// DNS has not yet returned enough consistent responses to rule out an existing cluster.
     DnsNotSettled(String),
     /// The task at this address has not reported that it is empty.
     NotEmpty(IpAddr, String),
@@ -73,9 +73,9 @@ pub enum Reason {
     RestoreFinished,
     /// The claimant's Qdrant has elected itself, so the claim can be marked as formed.
     LeadsItself,
-    /// The store confirms that this task's claim is formed.
+    /// The store confirms that the generation this task claimed has been formed.
     FormedReadBack,
-    /// The store lost the records of our generation.
+    /// The store has lost the records of this task's generation.
     RecordsMissing,
     /// This task's claim was marked as abandoned.
     ClaimAbandoned,
@@ -87,7 +87,7 @@ pub enum Reason {
     ClaimUnseen,
     /// The preconditions of this task's claim no longer hold.
     ClaimOvertaken(String),
-    /// A higher generation is formed.
+    /// A newer generation has replaced this task's generation.
     Superseded(GenerationId),
     /// Neither the store, a member nor DNS confirms that the local data belongs to the current cluster.
     Unverified(String),
@@ -102,13 +102,13 @@ pub enum Reason {
     StoppedForClaim(TaskId, u64),
     /// This task's claim is in the store, but these survivors have not stopped Qdrant yet.
     SurvivorsRun(Vec<TaskId>),
-    /// Another survivor must rejoin before this one.
+    /// Another survivor of the quorum loss must rejoin before this task does.
     SurvivorsFirst(TaskId),
     /// The generation to rejoin is formed, but none of its members is reachable.
     NobodyOfNextGeneration(GenerationId),
     /// Qdrant cannot run with the data on this disk. The controller lets only one task at a time quarantine its data.
     QuarantineNotPermitted(String, Option<Grant>),
-    /// The controller permits us to quarantine our data.
+    /// The controller permits this task to quarantine its data.
     QuarantinePermitted,
     /// The decision's alarm contains the explanation.
     SeeAlarm,

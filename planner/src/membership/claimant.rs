@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimOutcome, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage `Founding`.
+/// Decides the next action of a task that has claimed a new cluster (data label stage `Founding`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -56,7 +56,7 @@ fn rules(
                 let action = Action::Settle(formed.clone());
                 return Decision::act(Phase::Founding, action, Reason::FormedReadBack);
             }
-            // This also covers a late outcome written before the store was wiped.
+            // Any other outcome ends the claim, including a late one written before the store was wiped.
             Some(_) => {
                 return discard_claim(
                     seen,
@@ -70,7 +70,7 @@ fn rules(
         },
         None => {}
     }
-    // Check R3 again, because the preconditions may have changed since the claim was made.
+    // Recheck the bootstrap preconditions (R3), because they may have changed since the claim was made.
     let allowed = match store.next_number() > number.saturating_add(1) {
         true => Err(ClaimRefusal::Never(
             "a higher generation has been claimed".to_owned(),
@@ -109,8 +109,8 @@ fn rules(
             },
             Reason::ClaimOvertaken(why),
         ),
-        // The claim is no longer allowed, but its write may still arrive late. Create it for certain, so that it can
-        // then be abandoned. A claim that is never formed is harmless (R1).
+        // The claim is no longer allowed, but its write may still reach the store late. Repeat the write, so that the
+        // claim can then be abandoned. A claim that is never formed is harmless (R1).
         Err(ClaimRefusal::Never(why)) => Decision::act(
             Phase::Founding,
             Action::RepeatClaim,
@@ -118,7 +118,7 @@ fn rules(
         ),
         Err(ClaimRefusal::NotYet(reason, alarm)) => {
             let mut decision = match (ours.is_some(), &seen.child) {
-                // Bringing Qdrant up early is harmless and saves time.
+                // Starting Qdrant before the generation may be formed is harmless and saves time.
                 (true, Child::Stopped) => {
                     Decision::act(Phase::Founding, Action::StartFounder, reason)
                 }

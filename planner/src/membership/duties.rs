@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimMode, ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Sets the most urgent pending duty, the alarms and the readiness in `decision`.
+/// Sets a running member's most urgent pending action, its alarms and its readiness in `decision`.
 pub(crate) fn fulfil_duties(
     settings: &Settings,
     early: bool,
@@ -84,7 +84,7 @@ pub(crate) fn is_before_quorum_recovery(
     !label.survivors.is_empty() && label.previous.as_ref() == Some(&cluster_identity.generation)
 }
 
-/// R2: a live member recreates its generation's records if the store has lost them, and abandons competing claims.
+/// Recreates this member's generation records if the store has lost them, and abandons competing claims (R2).
 fn repair_store(
     settings: &Settings,
     seen: &Observation,
@@ -122,8 +122,8 @@ pub(crate) fn is_recorded(store: &crate::observation::Store, label: &DataLabel) 
         .is_some_and(|formed| formed.generation == label.generation)
 }
 
-/// Whether another claim, or another outcome, occupies this generation's number in the store. Our own claim without an
-/// outcome does not count: it is a partial recreation, which is then completed.
+/// Whether another claim, or another outcome, occupies this generation's number in the store. The generation's own
+/// claim without an outcome does not count: its records are partly recreated, and are then completed.
 pub(crate) fn place_taken(store: &crate::observation::Store, label: &DataLabel) -> bool {
     store
         .generations

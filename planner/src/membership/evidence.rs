@@ -15,7 +15,7 @@ use crate::records::{
 };
 use crate::settings::Settings;
 
-/// Whether a task in this state allows a claim that follows `formed`, because it holds no data.
+/// Whether a task in this state lets another task claim the generation after `formed`, because it holds no data.
 pub(crate) fn yields(
     state: NodeState,
     quarantined: bool,
@@ -32,7 +32,7 @@ pub(crate) fn yields(
         }
 }
 
-/// Applies [`yields`] to a heartbeat record.
+/// Whether a heartbeat record shows that its task holds no data, and so does not block a claim (see [`yields`]).
 pub(crate) fn member_yields(member: &MemberRecord, formed: Option<&GenerationId>) -> bool {
     yields(
         member.state,
@@ -113,8 +113,8 @@ pub(crate) fn possible_live_member(
         })
 }
 
-/// Checks that every address in DNS is this task or a task that yields and shares this store, and that every other
-/// responding task yields too. An unreachable address known only from the store is judged by its heartbeat instead.
+/// Checks that no other task blocks a claim: every task in DNS holds no data and shares this store, and no other
+/// responding task holds data. An unreachable address known only from the store is judged by its heartbeat instead.
 ///
 /// An unused store has no id yet, so a task proves that it shares the store by its heartbeat in it. A task that cannot
 /// write its heartbeat therefore blocks the claim.

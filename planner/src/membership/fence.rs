@@ -4,7 +4,7 @@ use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::observation::{Child, Observation};
 use crate::records::NodeState;
 
-/// Stops Qdrant, keeps all data and raises `alarm`.
+/// Stops Qdrant permanently, keeps all data and raises `alarm`.
 pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
     let decision = match seen.child {
         Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, Reason::SeeAlarm),

@@ -11,7 +11,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// R1 and R9: a higher formed generation ends this one, whether the store or a peer reports it.
+/// Fences this task if the store or a peer reports a newer formed generation (R1, R9). Returns `None` otherwise.
 pub(crate) fn superseded(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -24,7 +24,7 @@ pub(crate) fn superseded(
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.claim == formed.generation)
     };
-    // This task was due to rejoin that generation, and has claimed its successor for the other waiting survivors.
+    // This task was due to rejoin `formed`, and has claimed its successor for the other waiting survivors.
     let claims_upon = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.previous == formed.generation)

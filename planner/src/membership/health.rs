@@ -19,9 +19,9 @@ pub use crate::decision::Fault;
 
 /// A busy Qdrant can take this long for one Raft entry, however short the dead timeout is.
 const SHORTEST_STALL: Duration = Duration::from_secs(10);
-/// The node is rebuilt after this many Raft snapshots have failed to correct its replica states.
+/// The node is rebuilt (its data quarantined) after this many Raft snapshots failed to correct its replica states.
 const SNAPSHOT_REQUESTS: u8 = 3;
-/// A stall that outlasts this many restarts, while the others apply the same entries, ends in a rebuild.
+/// The node is rebuilt if it still does not apply Raft entries after this many restarts, while other nodes do.
 const STALLED_RESTARTS: u32 = 2;
 /// Without healthy peers, a stall may be one entry that is slow on all nodes, so the restart is delayed by this factor.
 const STALL_FACTOR_WITHOUT_PEERS: u32 = 3;
@@ -31,23 +31,23 @@ const MOST_DOUBLINGS: u32 = 5;
 /// Health details of the running Qdrant, in addition to [`Qdrant`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
-    /// Committed Raft entries that it has not applied.
+    /// The number of committed Raft entries that Qdrant has not applied yet.
     pub pending: u64,
-    /// It runs in recovery mode, in which no shard is loaded.
+    /// Whether Qdrant runs in recovery mode, in which no shard is loaded.
     pub recovery_mode: bool,
-    /// Its view of the replica states, once that has been read.
+    /// Qdrant's view of the replica states, once it has been read.
     pub layout: Option<Layout>,
 }
 
 /// What this task remembers about the health of its Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthMemory {
-    /// A stall of this length is a fault. The other delays are derived from it.
+    /// How long Qdrant may apply no pending Raft entry before that is a fault. The other delays are derived from it.
     timeout: Duration,
     process: ProcessHealth,
     /// Restarts since Qdrant was last healthy for a loss timeout.
     restarts: u32,
-    /// How many of those restarts were caused by a stall.
+    /// How many of `restarts` happened because Qdrant had stopped applying Raft entries.
     stalled_restarts: u32,
     snapshot_requests: u8,
 }
@@ -60,7 +60,7 @@ struct ProcessHealth {
     lasted: Duration,
     applied: u64,
     stalled: Duration,
-    /// How much longer the node counts as outvoted if no new comparison is possible.
+    /// How much longer the node's replica states count as differing from the majority's if no new comparison succeeds.
     outvoted: Duration,
     /// The time until the next Raft snapshot may be requested.
     next_request: Duration,
@@ -68,7 +68,7 @@ struct ProcessHealth {
     unconfirmed: Duration,
 }
 
-/// What is done about a fault.
+/// The action that a task takes to fix a fault of its Qdrant.
 enum Remedy {
     Wait,
     Restart,
@@ -77,7 +77,7 @@ enum Remedy {
 }
 
 impl HealthMemory {
-    /// The memory of a new task.
+    /// Creates the initial health state, with timeouts derived from `dead_timeout`.
     pub fn new(dead_timeout: Duration) -> Self {
         Self {
             timeout: dead_timeout.max(SHORTEST_STALL),
@@ -224,8 +224,8 @@ impl HealthMemory {
             false => Remedy::Wait,
         };
         match (fault, agreement) {
-            // Recovery mode exists so that an operator can delete collections. While other nodes
-            // serve, that works through them.
+            // Recovery mode exists so that an operator can delete collections. While other nodes are serving, the
+            // operator can do that through them, so this node may restart.
             (Fault::RecoveryMode, _) if peers_serve => restart_after(self.timeout / 2),
             (Fault::RecoveryMode, _) => Remedy::Wait,
             (Fault::Stalled(_), _) if peers_serve => match restart_after(self.timeout) {
@@ -233,7 +233,7 @@ impl HealthMemory {
                 remedy => remedy,
             },
             (Fault::Stalled(_), _) => restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS),
-            // A leader cannot load a snapshot; a restart makes it a follower.
+            // A leader cannot load a Raft snapshot; a restart makes it a follower.
             (Fault::LayoutDiffers, Agreement::Outvoted { .. }) if leads => Remedy::Restart,
             (Fault::LayoutDiffers, Agreement::Outvoted { by_leader: true })
                 if self.process.next_request.is_zero() =>

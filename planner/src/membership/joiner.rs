@@ -17,7 +17,7 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage `Joining`.
+/// Decides the next action of a task that is joining a generation (data label stage `Joining`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -25,7 +25,7 @@ pub(crate) fn decide(
     label: &DataLabel,
 ) -> Decision {
     if let Some(mark) = &label.rejoin {
-        // Reset the state of the previous generation. The members of the new one may not list this peer yet.
+        // Reset the timers of the previous generation. The members of the new one may not list this peer yet.
         memory.listed = false;
         memory.unlisted = Duration::ZERO;
         memory.no_commit = Duration::ZERO;
@@ -126,7 +126,7 @@ pub(crate) fn stuck_and_lost(
     if !commits::is_stuck(settings, memory, seen) {
         return None;
     }
-    // A live member of another generation is proof enough, because this disk has no data to lose.
+    // A live member of another generation is enough reason to leave, because this disk has no data to lose.
     let confirmed = evidence::confirmed_members(settings, seen);
     match confirmed
         .values()
@@ -154,7 +154,7 @@ fn discard_if_lost(
     // A wiped store has no record of the generation, and only a live member could recreate it.
     let previous = store.formed().map(|formed| &formed.generation);
     let ours = previous.is_none_or(|formed| *formed == label.generation);
-    // This covers a task that was joining the only node when that node shut down.
+    // A clean shutdown also ends the generation: the only node may have shut down while this task was joining.
     let ended =
         || evidence::valid_clean_shutdown(settings, seen, store, &label.generation).is_some();
     if !ours || !(memory.silence.complete(settings) || ended()) {

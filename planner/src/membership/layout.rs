@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use crate::records::{Layout, NodeReport};
 
-/// The result of one comparison.
+/// The result of comparing this node's view of the replica states with the other members' views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// A majority reports the same layout.
+    /// A majority reports the same replica states as this node.
     Agrees,
-    /// A majority reports another layout at the same commit index.
+    /// A majority reports different replica states at the same commit index.
     Outvoted {
         /// The leader is in that majority, so its Raft snapshot corrects this node.
         by_leader: bool,
@@ -22,8 +22,8 @@ pub(crate) enum Agreement {
     Unknown,
 }
 
-/// Compares `own` with the reports of the other members, in a cluster of `peers`. The leader
-/// breaks a tie, but a majority outvotes it: a newcomer can be elected before it is corrected.
+/// Compares this node's replica states with those that the other members report, in a cluster of `peers`. The leader
+/// breaks a tie, but a majority outvotes it: a new node with wrong states can be elected before it is corrected.
 pub(crate) fn compare(
     own: &Layout,
     leads: bool,
@@ -35,7 +35,7 @@ pub(crate) fn compare(
         let Some(layout) = &report.details.health.layout else {
             continue;
         };
-        // Most entries change no replica, so an equal layout counts at any index.
+        // Most Raft entries change no replica, so equal replica states count as agreement at any commit index.
         let comparable = own.commit.is_some() && layout.commit == own.commit;
         if comparable || layout.digest == own.digest {
             let (count, has_leader) = votes.entry(&layout.digest).or_insert((0, false));
@@ -53,7 +53,7 @@ pub(crate) fn compare(
     }
 }
 
-/// Whether another member leads and has last reported a layout that is not `own`.
+/// Whether another member is the leader and last reported replica states that differ from `own`.
 pub(crate) fn differs_from_leader(own: Option<&Layout>, others: &[&NodeReport]) -> bool {
     let leaders = others.iter().filter(|report| report.leads);
     leaders

@@ -27,16 +27,16 @@ impl ClaimRefusal {
     }
 }
 
-/// A claim that this task may make.
+/// A claim to the next generation that this task is allowed to make.
 pub(crate) struct AllowedClaim {
-    /// Either `Found` or `Restore`.
+    /// Whether the new cluster starts empty (`Found`) or from the backups (`Restore`).
     pub(crate) mode: ClaimMode,
     pub(crate) reason: Reason,
     /// Set if the claim declares the previous cluster lost.
     pub(crate) alarm: Option<Alarm>,
 }
 
-/// The mode that any claim must have now. If backups exist, the cluster is restored and never started empty.
+/// Decides whether a new cluster starts empty or from the backups. If backups exist, it is never started empty.
 fn wanted_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
     match store.backups {
         None => {
@@ -128,7 +128,7 @@ pub(crate) fn may_found(
                     "it lists cluster members but no formed generation: {why}"
                 ))));
             }
-            // A stuck member proves that a cluster existed. Its other members may be alive at unknown addresses.
+            // A member that cannot commit proves that a cluster existed. Its other members may be alive elsewhere.
             if let Some(address) = evidence::stuck_member(seen)
                 && !memory.silence.complete(settings)
             {
@@ -199,9 +199,9 @@ fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusa
     ClaimRefusal::alarm(Alarm::RestoreNeeded { lost, why })
 }
 
-/// Decides when the store has backups but no generation. The backups prove that a cluster existed, and without its
-/// records nothing would fence any remaining members. So the full loss timeout applies, even if the store lists no
-/// members. A live member would recreate its records long before it expires (R2).
+/// Checks whether this task may restore from a store that has backups but no generation. The backups prove that a
+/// cluster existed, and without its records nothing would fence any remaining members. So the full loss timeout applies
+/// even if the store lists no members. A live member would recreate its records long before that expires (R2).
 ///
 /// A store that has also lost its identity is not restored from: it would get a new id, which none of its backups has.
 fn may_restore_unrecorded(

@@ -16,7 +16,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage `Member`.
+/// Decides the next action of a cluster member (data label stage `Member`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -54,7 +54,8 @@ pub(crate) fn decide(
     decision
 }
 
-/// A peer whose Qdrant cannot run may still be a survivor, and the claimant waits for it to report that it has stopped.
+/// Lets a peer whose Qdrant cannot run report that it has stopped for a quorum recovery claim. It may still be a
+/// survivor, and the claimant waits for that report.
 fn broken_peer_stops_for_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -78,7 +79,7 @@ fn follow_own_claim(
     Some(claim::decide(settings, memory, seen, label, mark))
 }
 
-/// R8: starts quorum recovery if the quorum is lost and no other action is pending.
+/// Starts quorum recovery (R8) if the quorum is lost and no other action is pending.
 fn start_quorum_recovery(
     settings: &Settings,
     memory: &TaskMemory,
@@ -153,7 +154,7 @@ fn run_member(
     }
 }
 
-/// R6: confirms that the local data belongs to the current cluster, once after each start or long pause. The store or
+/// Confirms that the local data belongs to the current cluster (R6), once after each start or long pause. The store or
 /// a verified member can confirm it. If the store is empty or unreadable, DNS can: every listed address must respond,
 /// and none may belong to another generation.
 ///

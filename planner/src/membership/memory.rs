@@ -30,25 +30,25 @@ pub struct TaskMemory {
     pub majority: Silence,
     /// How long the lease of the highest claim has not been renewed.
     pub claim: ClaimWatch,
-    /// The time that the last observation added to each timer; zero after a gap.
+    /// The time that the last iteration added to each timer; zero if too much time passed between iterations.
     pub step: Duration,
     /// How long Raft has not committed on this node.
     pub no_commit: Duration,
     /// How often Qdrant's consensus thread has stopped with no stable period in between.
     pub(crate) consensus_stops: u8,
-    /// How long consensus has run since it last stopped or lost its leader.
+    /// How long Qdrant's consensus thread has run since it last stopped or lost its leader.
     pub calm: Duration,
     /// Why this disk's peer must not run again. Kept until the disk is wiped or quarantined.
     pub verdict: Option<MustNotRun>,
     /// How long this task has held its claim without being able to form it.
     pub holding: Duration,
-    /// This task's last failed claim, which makes it back off. Kept until the task belongs to a cluster.
+    /// This task's last failed claim, which delays its next one. Kept until the task belongs to a cluster.
     pub(crate) gave_up: Option<FailedClaim>,
     /// How long this task has not been a working member.
     pub(crate) adrift: Duration,
-    /// How long a majority has not listed our peer.
+    /// How long a majority of the members has not listed this peer in its Raft configuration.
     pub unlisted: Duration,
-    /// Whether other members have listed this peer before.
+    /// Whether other members have listed this peer in their Raft configuration before.
     pub listed: bool,
     /// Set while this peer may have been removed without its knowledge. Qdrant is suspended until that is resolved.
     pub doubt: Option<MembershipDoubt>,
@@ -70,7 +70,7 @@ pub struct TaskMemory {
     pub leaderless: Duration,
     /// The number of join attempts, used to rotate through the peers.
     pub joins: u8,
-    /// How long all higher-ranked survivors have reported that they cannot claim.
+    /// How long all survivors that rank above this task have reported that they cannot start quorum recovery.
     pub deferred: Duration,
     /// The members whose replicas may replace the local ones after a rejoin, and how long that set has been stable.
     pub settled: Option<(BTreeSet<PeerId>, Duration)>,
@@ -92,9 +92,9 @@ pub struct ElapsedTime {
 pub enum MustNotRun {
     /// The peer was removed from the cluster.
     Removed(String),
-    /// Its consensus cannot run, or its view of the cluster cannot be corrected.
+    /// Qdrant's consensus cannot run, or its view of the replica states cannot be corrected.
     Stopped(String),
-    /// Its Qdrant belongs to another generation than its disk.
+    /// Qdrant reports a different generation than the data label on its disk.
     Broken(String),
 }
 
@@ -143,7 +143,7 @@ impl TaskMemory {
         self.claim.observe(settings, step, &seen.store);
         let total = SilenceEvidence::of_total_loss(settings, seen);
         self.silence.observe(settings, step, total);
-        // This timer runs in parallel with `no_commit`, so that the two timeouts do not add up.
+        // The missing peers' timer runs in parallel with `no_commit`, so that the two timeouts do not add up.
         match missing_peers::is_quorum_in_doubt(settings, self.no_commit, seen) {
             true => {
                 let watched = missing_peers::silence_of_missing(settings, seen);
@@ -170,7 +170,7 @@ impl TaskMemory {
         self.early |= came_early(seen);
         match &seen.disk.label {
             None => {
-                // Data quarantined for a newer generation may hold the only replica of a shard, so the task stays ready.
+                // Data quarantined for a newer generation may hold a shard's only replica, so the task stays ready.
                 if self.gave_up_data || !seen.disk.quarantined {
                     (self.ready, self.anew) = (false, true);
                 }
@@ -265,7 +265,7 @@ impl DnsMemory {
         self.answers.push_back(answer.clone());
     }
 
-    /// Whether only a few more responses are needed, so that the next lookup should follow without delay.
+    /// Whether only a few more DNS responses are needed, so that the next lookup should follow without delay.
     pub fn arriving(&self) -> bool {
         (1..DNS_ANSWERS).contains(&self.answers.len())
     }

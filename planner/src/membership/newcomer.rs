@@ -13,7 +13,7 @@ use crate::observed::Observed;
 use crate::records::{ClusterIdentity, Grant, GrantKind, NodeState};
 use crate::settings::{ELECTION, Settings};
 
-/// Decides for a disk without a data label.
+/// Decides the next action of an empty task, whose disk has no data label.
 pub(crate) fn decide(settings: &Settings, memory: &mut TaskMemory, seen: &Observation) -> Decision {
     match join_target(settings, seen, None) {
         JoinTarget::Conflict(alarm) => {
@@ -161,7 +161,7 @@ fn admitted(
     }
 }
 
-/// Decides from the store alone, because there is no member to join.
+/// Decides whether an empty task with no member to join waits or claims the next generation, based on the store.
 pub(crate) fn without_peers(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -239,7 +239,7 @@ fn others_first<'a>(settings: &Settings, memory: &'a TaskMemory) -> Option<&'a F
     (gave_up.since < settings.claim_timeout).then_some(gave_up)
 }
 
-/// R5: waits for an active claimant, and abandons the claim of one that has stopped renewing its lease.
+/// Waits for an active claimant, and abandons the claim of one that has stopped renewing its lease (R5).
 fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &TaskId) -> Decision {
     // Abandoning is safe whichever generation the claim follows, because an unformed claim has served no clients.
     if memory.claim.expired(settings) {

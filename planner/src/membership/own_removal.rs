@@ -41,7 +41,8 @@ pub(crate) fn stop_removed_peer(
     }
 }
 
-/// Like [`stop_removed_peer`], but for a rejoining peer, which the other members need not list yet.
+/// Stops a rejoining peer's Qdrant if its consensus is broken. Unlike in [`stop_removed_peer`], the other members need
+/// not list the peer yet.
 pub(crate) fn stop_rejoining_peer(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -75,8 +76,8 @@ fn leave_cluster(
     }
 }
 
-/// Like [`leave_cluster`], but for a peer whose consensus failed. It may still be a member, so only the controller can
-/// tell whether its shards have other replicas.
+/// Stops a peer whose consensus has failed, and asks for permission to quarantine its data. It may still be a member,
+/// so only the controller can tell whether its shards have other replicas.
 fn leave_broken_consensus(
     settings: &Settings,
     seen: &Observation,

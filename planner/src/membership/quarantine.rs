@@ -36,13 +36,13 @@ pub(crate) fn quarantine_or_ask(
     ask_for_permission(decision, why.clone()).alarm(Alarm::CannotRun(why))
 }
 
-/// The request must be repeated until the quarantine is done, because the controller revokes unrequested permissions.
+/// Requests permission to quarantine the data. Must be repeated: the controller revokes unrequested permissions.
 fn ask_for_permission(mut decision: Decision, why: String) -> Decision {
     decision.recovery.cannot_run = Some(why);
     decision.state(NodeState::HoldsData)
 }
 
-/// The outstanding permission, according to any reachable peer.
+/// The permission that the controller has currently granted to any task, according to any reachable peer.
 fn current_permission(seen: &Observation) -> Option<Grant> {
     seen.peers.values().find_map(|probe| match probe {
         Probe::Task { orders, .. } => orders.as_ref()?.grant.clone(),

@@ -27,7 +27,7 @@ pub struct Silence {
     hindrance: Option<String>,
 }
 
-/// What the timer is watching. A change restarts the timer.
+/// The generation and peers whose inactivity the loss timer measures. A change restarts the timer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SilenceSubject {
     pub(crate) generation: Option<GenerationId>,
@@ -38,7 +38,7 @@ pub(crate) struct SilenceSubject {
 /// The signs of life observed in one iteration.
 pub(crate) struct SilenceEvidence {
     pub(crate) subject: SilenceSubject,
-    /// The heartbeat counters that must stay unchanged.
+    /// Each watched task's heartbeat counter. Any change is a sign of life and restarts the loss timer.
     pub(crate) heartbeats: BTreeMap<TaskId, u64>,
     /// Whether this task's own heartbeat was read back, which shows that the view of the store is current.
     pub(crate) own_heartbeat_seen: bool,
@@ -47,7 +47,7 @@ pub(crate) struct SilenceEvidence {
 }
 
 impl SilenceEvidence {
-    /// R7: watches every task in the store or in DNS that may hold data.
+    /// Collects the signs of life for the total-loss rule (R7), from every task in the store or DNS that may hold data.
     pub(crate) fn of_total_loss(settings: &Settings, seen: &Observation) -> Result<Self, Obstacle> {
         let Observed::Known(store) = &seen.store else {
             return Err("the store cannot be read".into());

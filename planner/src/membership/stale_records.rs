@@ -18,7 +18,7 @@ use crate::observation::{Probe, Store};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, MemberRecord};
 
-/// A record is kept for this many loss timeouts after its last heartbeat.
+/// A dead task's heartbeat record is kept for this many loss timeouts after its last heartbeat.
 pub const PATIENCE: u32 = 4;
 
 /// Tracks how long each heartbeat record has been unchanged, on the controller's monotonic clock.
@@ -50,7 +50,7 @@ impl HeartbeatWatch {
         self.own = own;
     }
 
-    /// Returns up to `few` records that have been unchanged for at least `min_age`, oldest first.
+    /// Returns up to `few` heartbeat records that have been unchanged for at least `min_age`, oldest first.
     pub fn still_for(
         &self,
         min_age: Duration,
@@ -69,7 +69,7 @@ impl HeartbeatWatch {
 /// Fresh observations of a task that is about to be stopped or to have its record removed.
 #[derive(Clone, Copy, Debug)]
 pub struct RemovalEvidence<'a> {
-    /// The record whose age was measured.
+    /// The task's heartbeat record, as it was while its age was measured.
     pub record: &'a MemberRecord,
     /// How long the record has been unchanged.
     pub still: Duration,
@@ -85,7 +85,7 @@ pub struct RemovalEvidence<'a> {
     pub there: &'a Probe,
 }
 
-/// Checks that this task's heartbeat record may be removed.
+/// Checks that the heartbeat record of `task` may be removed from the store.
 pub fn may_remove_record(
     loss_timeout: Duration,
     task: &TaskId,

@@ -38,7 +38,7 @@ pub(crate) fn must_suspend(
         return false;
     };
     doubt.lasted = count(doubt.lasted, step, settings.loss_timeout);
-    // A report can be one heartbeat old and predate the removal, so the listing must persist for that long.
+    // A node report can be one heartbeat old and predate the removal, so this peer must stay listed for that long.
     doubt.listed = match lists_us(&listings, seen) {
         true => count(doubt.listed, step, settings.heartbeat),
         false => Duration::ZERO,

@@ -112,7 +112,7 @@ pub struct BackupPlan {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedCollection {
-    /// The collection's folder in the backup.
+    /// The number of the collection's folder in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub name: CollectionName,
@@ -120,7 +120,7 @@ pub struct PlannedCollection {
     pub description: Option<CollectionDescription>,
     /// The source replica of each shard.
     pub shards: BTreeMap<ShardId, Holder>,
-    /// What cannot be backed up, and why.
+    /// The shards that cannot be backed up (or the whole collection), each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
 }
@@ -188,7 +188,7 @@ pub struct PartRecord {
     pub backup: BackupId,
     /// The generation in which the snapshot was taken.
     pub generation: GenerationId,
-    /// The collection's folder.
+    /// The number of the collection's folder in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub collection: CollectionName,
@@ -301,7 +301,7 @@ impl BackupManifest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectionEntry {
-    /// The collection's folder in the backup.
+    /// The number of the collection's folder in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub name: CollectionName,
@@ -335,7 +335,7 @@ pub struct FileEntry {
     pub shard: ShardId,
     /// The peer that held the source replica.
     pub peer: PeerId,
-    /// That peer's task.
+    /// The task that ran the source peer.
     pub task: TaskId,
     /// When the snapshot started.
     pub started: Utc,
@@ -347,7 +347,7 @@ pub struct FileEntry {
     pub after: PointCount,
 }
 
-/// Above this many points Qdrant's estimate is used, because an exact count collects all point ids in memory.
+/// Above this many points, a shard's point count is estimated, because an exact count collects all ids in memory.
 pub const EXACT_LIMIT: u64 = 1_000_000;
 
 impl FileEntry {
@@ -429,7 +429,7 @@ pub struct VerificationRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CheckedFile {
-    /// The collection's folder.
+    /// The number of the collection's folder in the backup.
     pub index: CollectionIndex,
     /// The shard that the snapshot holds.
     pub shard: ShardId,
@@ -452,7 +452,7 @@ pub struct Tombstone {
     pub at: Utc,
     /// The task that started the deletion.
     pub task: TaskId,
-    /// A human-readable reason.
+    /// A human-readable reason for the deletion.
     pub why: String,
 }
 
@@ -469,6 +469,6 @@ pub struct Pin {
     pub at: Utc,
     /// The operator or restore that pinned the backup.
     pub by: String,
-    /// A human-readable reason.
+    /// A human-readable reason for the pin.
     pub why: String,
 }

@@ -14,11 +14,11 @@ pub struct CleanShutdown {
     pub format: u32,
     /// The generation that has ended.
     pub generation: GenerationId,
-    /// Its final backup.
+    /// The generation's final backup.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// Its only peer.
+    /// The generation's only peer.
     pub peer: PeerId,
-    /// The task of that peer.
+    /// The task that ran the generation's only peer.
     pub task: TaskId,
 }

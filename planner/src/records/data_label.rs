@@ -14,7 +14,7 @@ use crate::records::{ClaimMode, ClusterIdentity, FORMAT};
 pub enum Stage {
     /// The generation is claimed but not formed. Nothing on the disk has been served to clients.
     Founding,
-    /// Joining a formed generation; a member as soon as Raft has a term.
+    /// Qdrant is joining a formed generation. It counts as a Raft member as soon as its Raft state has a term.
     Joining,
     /// A full member of the generation.
     Member,
@@ -30,7 +30,7 @@ pub struct DataLabel {
     pub store_id: StoreId,
     /// The generation that the data belongs to.
     pub generation: GenerationId,
-    /// The generation it followed.
+    /// The generation before `generation`; `None` for the first.
     pub previous: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation, once formed. Members need it to recreate lost records.
     pub founder: Option<PeerId>,
@@ -68,7 +68,7 @@ pub struct DataLabel {
 /// Records that a survivor's Qdrant is stopped for another survivor's claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HoldMark {
-    /// The claimant.
+    /// The task that made the quorum recovery claim.
     pub task: TaskId,
     /// The generation that is claimed.
     pub claim: GenerationId,
@@ -79,7 +79,7 @@ pub struct HoldMark {
 pub struct ClaimMark {
     /// The generation that is claimed.
     pub claim: GenerationId,
-    /// The formed generation that it follows.
+    /// The formed generation that the claimed one follows.
     pub previous: GenerationId,
     /// The peers that keep their data, including this one.
     pub survivors: BTreeMap<PeerId, TaskId>,

@@ -38,7 +38,7 @@ pub struct RestoreJob {
     pub source: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.
     pub pieces: BTreeMap<CollectionName, JobCollection>,
-    /// How many times the backup was found corrupt.
+    /// How many times this restore has found its backup corrupt.
     #[serde(default)]
     pub tries: u32,
     /// The job's current phase.
@@ -63,16 +63,16 @@ pub struct JobCollection {
     pub from: CollectionName,
     /// The progress of this collection.
     pub at: JobCollectionState,
-    /// What happens to the existing collection of that name.
+    /// What happens to the existing collection with the original name, and to its aliases.
     pub then: NameChange,
-    /// The name that `then` applies to, if it differs from `from` because an alias has moved since the backup. Earlier
-    /// releases reject a record with this field, so it is dropped when the job ends.
+    /// The existing collection that `then` applies to, if it differs from `from` because an alias has moved since the
+    /// backup. Earlier releases reject a record with this field, so it is dropped when the job ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub present: Option<CollectionName>,
 }
 
 impl JobCollection {
-    /// The name that [`JobCollection::then`] applies to.
+    /// The name of the existing collection that [`JobCollection::then`] applies to.
     pub fn subject(&self) -> &CollectionName {
         self.present.as_ref().unwrap_or(&self.from)
     }
@@ -84,11 +84,11 @@ impl JobCollection {
 pub enum JobCollectionState {
     /// The collection has not been created.
     Waiting,
-    /// The collection may exist, marked and incomplete. The next controller resumes or recreates it.
+    /// The collection may exist but is not fully restored. The next controller resumes or recreates it.
     Making,
     /// All replicas are restored.
     Done {
-        /// Qdrant's uuid of the collection that was compared, as in [`super::CollectionProgress::Done`].
+        /// Qdrant's uuid of the restored collection, which distinguishes it from a recreated one of the same name.
         uuid: String,
     },
 }
@@ -135,7 +135,7 @@ impl RestoreJob {
         )
     }
 
-    /// Follows the backup's id in messages: ` in URL` for another cluster's store, otherwise nothing.
+    /// The text that follows the backup's id in messages: ` in URL` for another cluster's store, otherwise empty.
     pub fn in_store(&self) -> String {
         let source = self.source.as_ref();
         source.map_or_else(String::new, |source| format!(" in {}", source.url))

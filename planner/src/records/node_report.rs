@@ -21,7 +21,7 @@ pub struct WantedService {
     /// A running task must stop first.
     #[serde(default)]
     pub full: bool,
-    /// Absent where the task role may not call `DescribeTasks`.
+    /// The ids of the primary ECS deployment and of this task's; `None` if the task role may not call `DescribeTasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployments: Option<Deployments>,
 }
@@ -39,13 +39,13 @@ pub struct Deployments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
-    /// ECS has confirmed it and it has not expired.
+    /// ECS has confirmed the protection, and it has not expired.
     Held,
-    /// Not requested, or released.
+    /// Protection was not requested, or has been released.
     Off,
-    /// Requested, but ECS refused or did not respond.
+    /// Protection was requested, but ECS refused or did not respond.
     Refused,
-    /// Repeatedly refused because protected tasks block a deployment.
+    /// ECS has repeatedly refused protection because protected tasks block a deployment.
     Blocked,
 }
 
@@ -67,7 +67,8 @@ pub struct NodeDetails {
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,
-    /// The task's Qdrant has the write fence (patch 0005). Older images do not report it.
+    /// The task's Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005). Older
+    /// images do not report it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub write_fence: bool,
     /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
@@ -94,11 +95,11 @@ pub struct NodeDetails {
     /// The task has received a stop signal.
     #[serde(default)]
     pub ending: bool,
-    /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft until then,
+    /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft meanwhile,
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lingers: Option<bool>,
-    /// Set by the leader: this hung task may report unready, because replacing it loses no data.
+    /// Set by the leader: the task with a hung Qdrant that may report unready, because replacing it loses no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unready: Option<TaskId>,
     /// For how many milliseconds the task's Qdrant has been closed to clients. It will acknowledge no further writes.
@@ -130,10 +131,10 @@ pub struct NodeHealth {
     /// Why Qdrant is not serving even though it responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// Its view of the replica states.
+    /// Qdrant's view of the states of all replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
-    /// Its replicas that Raft lists as Active and that Qdrant could not load.
+    /// The local replicas that Raft lists as Active but that Qdrant could not load.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unloaded: BTreeSet<ShardRef>,
 }
@@ -147,9 +148,9 @@ impl NodeHealth {
 /// One node's view of the states of all replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Layout {
-    /// The commit index at which it was read; `None` if entries were applied meanwhile.
+    /// The Raft commit index at which the replica states were read; `None` if entries were applied during the read.
     pub commit: Option<u64>,
-    /// A hash of every collection, shard, peer and state.
+    /// A hash of the collection, shard, peer and state of every replica.
     pub digest: String,
 }
 
@@ -186,8 +187,8 @@ pub struct RecoveryStatus {
     /// not changed since.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub begun: bool,
-    /// Its Raft state is damaged, or its address has changed: Qdrant starts there only after a quorum
-    /// has recorded that, so it cannot be part of the quorum.
+    /// The task cannot help to form a quorum, because its Raft state is damaged or its address has changed. Qdrant
+    /// starts at a new address only after a quorum has recorded the change.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub cannot_vote: bool,
     /// The task's own open quorum recovery claim, as read back from the store.
@@ -203,7 +204,7 @@ pub struct RecoveryStatus {
 pub struct RecoveryClaim {
     /// The generation that is claimed.
     pub claim: GenerationId,
-    /// The formed generation that it follows.
+    /// The formed generation that the claimed one follows.
     pub previous: GenerationId,
     /// The peers that keep their data, with their tasks.
     #[serde(deserialize_with = "by_peer")]
@@ -214,17 +215,17 @@ pub struct RecoveryClaim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// Holds no Qdrant data of any generation.
+    /// The task holds no Qdrant data of any generation.
     Empty,
-    /// Holds a claim that is not formed.
+    /// The task has claimed a generation that is not formed yet.
     Claiming,
-    /// Is joining a formed generation for the first time.
+    /// The task is joining a formed generation for the first time.
     Joining,
-    /// Belongs to a formed generation.
+    /// The task belongs to a formed generation.
     Member,
-    /// Belonged to a generation that cannot commit any more, and holds no collection.
+    /// The task's generation can no longer commit, and the task holds no collections.
     Stuck,
-    /// Holds data but is not serving it, because it is fenced, blocked or waiting.
+    /// The task holds data but is not serving it, because it is fenced, blocked or waiting.
     HoldsData,
 }
 
@@ -233,7 +234,7 @@ pub enum NodeState {
 pub struct MemberRecord {
     /// Format of this record.
     pub format: u32,
-    /// Incremented with every write.
+    /// A counter that the task increments with every heartbeat.
     #[serde(rename = "beat")]
     pub heartbeat: u64,
     /// The task's self-reported state.
@@ -245,7 +246,7 @@ pub struct MemberRecord {
     /// The disk holds quarantined data, so the task does not count as empty for the total-loss rule (R7).
     #[serde(rename = "aside")]
     pub quarantined: bool,
-    /// The peer id of its Qdrant, when it has one.
+    /// The peer id of the task's Qdrant, if it has one.
     pub peer_id: Option<PeerId>,
     /// The Availability Zone.
     pub zone: Option<String>,
@@ -260,7 +261,7 @@ pub struct NodeReport {
     pub format: u32,
     /// The service that the task belongs to.
     pub service: String,
-    /// The store that the task sees, when it can be read and has been used.
+    /// The id of the store that the task uses; `None` if the store is unreadable or has no identity yet.
     pub store_id: Option<StoreId>,
     /// The id of the reporting task.
     pub task: TaskId,
@@ -268,10 +269,10 @@ pub struct NodeReport {
     pub state: NodeState,
     /// The generation that the task belongs to or is joining.
     pub generation: Option<GenerationId>,
-    /// Data was quarantined on its disk.
+    /// Whether the task's disk holds quarantined data.
     #[serde(rename = "aside", default)]
     pub quarantined: bool,
-    /// Where its Qdrant listens for peers.
+    /// The URI at which the task's Qdrant listens for peers.
     pub uri: String,
     /// The task's Qdrant considers itself the leader. This proves nothing (docs/qdrant.md), but a join through a live
     /// leader succeeds, whereas a join without a leader blocks for ten seconds.
@@ -289,7 +290,7 @@ pub struct NodeReport {
     /// The task's Qdrant responded in the last iteration and has no fault.
     #[serde(default)]
     pub serves: bool,
-    /// Its Availability Zone.
+    /// The task's Availability Zone.
     #[serde(default)]
     pub zone: Option<String>,
     /// The peers that responded to the task's latest probes.
@@ -306,7 +307,8 @@ pub struct NodeReport {
     pub details: NodeDetails,
 }
 
-/// JSON keys are strings, and serde does not parse them as numbers inside a flattened field.
+/// Deserializes a map keyed by peer id. JSON keys are strings, and serde does not parse them as numbers inside a
+/// flattened field.
 fn by_peer<'de, D: serde::Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<PeerId, TaskId>, D::Error> {

@@ -14,7 +14,7 @@ use crate::ids::{PeerId, TaskId};
 pub struct ControllerOrders {
     /// Format of this record.
     pub format: u32,
-    /// The outstanding permission. There is at most one at a time.
+    /// The permission (to join, serve or quarantine) that one task currently holds. There is at most one at a time.
     #[serde(default)]
     pub grant: Option<Grant>,
     /// The task being drained. There is at most one at a time.

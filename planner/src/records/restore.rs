@@ -18,7 +18,7 @@ pub const RESTORE_KEY: &str = "entrypoint.restore";
 pub struct RestoreProgress {
     /// Format of this record.
     pub format: u32,
-    /// The generation into which it restores.
+    /// The generation into which the backup is restored.
     pub generation: GenerationId,
     /// The chosen backup, or `None` if none is chosen yet or none is usable.
     #[serde(rename = "set", default)]
@@ -29,13 +29,13 @@ pub struct RestoreProgress {
     /// The progress of each collection.
     #[serde(default)]
     pub collections: BTreeMap<CollectionName, CollectionProgress>,
-    /// How many times this backup was found corrupt.
+    /// How many times the chosen backup was found corrupt.
     #[serde(default)]
     pub tries: u32,
     /// The backups that failed too often, and are not chosen again.
     #[serde(default)]
     pub given_up: BTreeSet<BackupId>,
-    /// The individual collections of a backup that failed too often.
+    /// The collections that were repeatedly found corrupt, each with the backup that is no longer used for it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub bad: BTreeSet<(BackupId, CollectionName)>,
     /// Whether the cluster may serve. Once set, it is never cleared.
@@ -54,11 +54,11 @@ pub enum CollectionProgress {
     Pending,
     /// All replicas are restored.
     Done {
-        /// Qdrant's uuid of the collection that was compared. A collection of the same name with another uuid was
-        /// created by another controller and is not the restored one.
+        /// Qdrant's uuid of the restored collection. A collection of the same name with another uuid was created by
+        /// another controller and is not the restored one.
         uuid: String,
     },
-    /// It could not be restored from this backup, for this reason.
+    /// The collection could not be restored from the chosen backup. Holds the reason.
     Failed(String),
 }
 

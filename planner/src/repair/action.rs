@@ -42,7 +42,7 @@ pub enum RepairAction {
     },
     /// Records that these shards are lost. No replica or peer changes.
     RecordLoss {
-        /// The dead peer that held them.
+        /// The dead peer that held the shards' last replicas.
         peer: PeerId,
         /// The lost shards.
         shards: BTreeSet<ShardRef>,
@@ -160,11 +160,11 @@ pub enum Purpose {
         /// The zone with fewer replicas.
         to: Zone,
     },
-    /// One collection is unbalanced: its replica counts on the source and the target.
+    /// A collection's replicas are unevenly spread. Holds its replica counts on the source and the target peer.
     EvenCollection(u32, u32),
-    /// Total replica counts are unbalanced: those of the source and the target.
+    /// The peers' total replica counts are uneven. Holds the counts on the source and the target peer.
     EvenCount(u32, u32),
-    /// Data sizes are unbalanced: the bytes on the source and the target.
+    /// The peers' data sizes are uneven. Holds the bytes on the source and the target peer.
     EvenBytes(u64, u64),
     /// The collection's replication factor, given here, is below the one configured for the service.
     FactorTooLow(u32),
@@ -185,7 +185,7 @@ pub enum Purpose {
         /// Tasks that are ready.
         ready: usize,
     },
-    /// Qdrant cannot run with its data, for this reason, and all of its shards have a healthy replica elsewhere.
+    /// The task's Qdrant cannot run with its data, for this reason, and its shards have healthy replicas elsewhere.
     CannotRun(String),
     /// A task must be drained, for this reason.
     ToGo(DrainReason),

@@ -46,7 +46,7 @@ pub struct ServiceView {
     pub from_ecs: bool,
     /// ECS has no capacity to start a task of the target revision until another task stops.
     pub at_capacity: bool,
-    /// The initial cluster formation has finished. Until then, tasks join without waiting for permission.
+    /// Whether the cluster has reached its initial size. Until then, tasks join without waiting for permission.
     pub complete: bool,
     /// The controller's current orders.
     pub orders: ControllerOrders,
@@ -87,13 +87,13 @@ pub struct WaitingTask {
     pub state: NodeState,
     /// The task's Availability Zone.
     pub zone: Option<Zone>,
-    /// The peer id stored on its disk, if any.
+    /// The peer id stored on the task's disk, if any.
     pub peer_id: Option<PeerId>,
     /// The details from the task's node report.
     pub details: NodeDetails,
 }
 
-/// A request that the controller make no changes.
+/// A request to pause the controller, so that it makes no changes to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pause {
     /// The operator or job that requested the pause.
@@ -266,8 +266,8 @@ impl ClusterView {
         }
     }
 
-    /// Stops counting the Active replicas that their own node could not load. They are due for
-    /// a transfer at once, because Qdrant repairs one only after a write has failed on it.
+    /// Treats Active replicas that their own node could not load as not Active. They are due for a transfer at once,
+    /// because Qdrant repairs such a replica only after a write has failed on it.
     pub fn mark_unloaded(&mut self) {
         let Observed::Known(all) = &mut self.collections else {
             return;
@@ -285,7 +285,8 @@ impl ClusterView {
         }
     }
 
-    /// Excludes a collection from repairs if `peer` runs more snapshot recoveries on it than transfers explain.
+    /// Excludes a collection from repairs if a user is recovering it from a snapshot, that is, if `peer` runs more
+    /// snapshot recoveries on it than it has incoming transfers.
     pub fn mark_recoveries(&mut self, name: &CollectionName, peer: PeerId, running: usize) {
         if let Some(collection) = self.collection_mut(name) {
             let incoming = collection.transfers.iter().filter(|it| it.to == peer);
@@ -442,7 +443,7 @@ pub(crate) fn needed(shard: &Shard) -> u64 {
     bytes.unwrap_or(0).saturating_mul(2)
 }
 
-/// The number of consecutive comparisons that must find the replicas identical.
+/// The number of consecutive comparisons that must find a shard's replicas identical before an extra one is dropped.
 const REQUIRED_MATCHES: usize = 2;
 
 /// The shards for which the controller created extra replicas.
@@ -455,7 +456,7 @@ pub struct ExtraReplicaCount {
     pub replicas: usize,
     /// The peers whose replicas were last found identical.
     holders: BTreeSet<PeerId>,
-    /// The number of consecutive comparisons that found them identical while the shard stayed healthy.
+    /// The number of consecutive comparisons that found the replicas identical while the shard stayed healthy.
     agreed: usize,
 }
 

@@ -129,8 +129,8 @@ impl Concerns {
         );
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
-        // Stop the clock on stuck repairs during a pause, and while they are queued behind a transfer that is
-        // progressing or reports no progress data. The transfer's own clock only stops during a pause.
+        // Pause the timers of stuck repairs while the controller is paused, or while they are queued behind a transfer
+        // that is progressing or reports no progress data. A transfer's own timer stops only for a paused controller.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.grace_period);
@@ -175,7 +175,7 @@ impl Concerns {
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
                 timer.age >= settings.lost_copy_timeout.saturating_mul(4)
             }
-            // Every wait that `lost_copy_timeout` bounds has ended by then.
+            // Every wait that is limited by `lost_copy_timeout` has ended after twice that time.
             Concern::Stuck(_) => timer.age >= settings.lost_copy_timeout.saturating_mul(2),
         };
         let all = self.all.iter().filter(is_due);
@@ -209,7 +209,8 @@ fn transfers(view: &ClusterView) -> impl Iterator<Item = Concern> {
     })
 }
 
-/// Qdrant rejects a new peer at the address of an existing peer that still has replicas.
+/// Finds dead peers with last replicas whose address a new task has taken. Qdrant rejects a new peer at the address of
+/// an existing peer that still has replicas.
 fn occupied(view: &ClusterView, plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     let taken = |peer: PeerId| match view.liveness(peer) {
         Some(Liveness::Dead { witnesses, .. }) => witnesses.contains(&DeathWitness::AddressTaken),
@@ -233,7 +234,7 @@ fn is_of_deployments(concern: &Concern) -> bool {
     )
 }
 
-/// The subject that this wait blocks; `None` if the wait is bounded or intentional.
+/// The shard, peer or other subject that this wait blocks; `None` if the wait is bounded or intentional.
 fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
     match waiting {
         Waiting::Unseen { action, .. }

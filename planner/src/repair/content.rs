@@ -1,9 +1,9 @@
 //! Decides whether the replicas of a shard hold the same points, and how a difference is repaired.
 //!
 //! * A point *differs* only if [`STABLE_READS`] reads in a row show the same differing values, and between
-//!   them every replica applied all writes that any of them had received ([`Candidates`]). A replica that is
-//!   ahead by its clocks is therefore never outvoted.
-//! * More than half of the replicas win the [`vote`] on a point.
+//!   them every replica applied all writes that any of them had received ([`Candidates`]). A replica that has
+//!   merely applied a recent write before the others is therefore never outvoted.
+//! * The value that more than half of the replicas hold wins the [`vote`] on a point.
 //! * The votes on all points give the [`Verdict`].
 
 use core::fmt;
@@ -16,11 +16,11 @@ use crate::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, Missin
 
 /// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
-/// Up to this many outvoted points of a replica are overwritten one by one. A transfer would copy the whole
-/// shard, including any point that became corrupt on the source after the scan read it.
+/// A replica that differs from the majority on at most this many points has them overwritten one by one. A transfer
+/// would copy the whole shard, including any point that became corrupt on the source after the scan read it.
 pub const FEW_POINTS: u64 = 1000;
-/// Qdrant stores payloads as JSON and does not parse floats exactly, so each rewrite of a segment can move a
-/// float by a few units in the last place.
+/// The tolerance for payload floats, in units in the last place. Qdrant stores payloads as JSON and does not parse
+/// floats exactly, so each rewrite of a segment can change a float slightly.
 const FLOAT_DRIFT: u64 = 64;
 /// The maximum number of points without a majority that an alarm lists.
 const NAMED_UNDECIDED: usize = 20;
@@ -32,10 +32,10 @@ const NAMED_OUTVOTED: usize = 3;
 pub struct PointDigest {
     /// A hash of everything that Qdrant preserves exactly, the id included.
     pub hash: u64,
-    /// The bits of the payload's floats.
+    /// The bit patterns of the floats in the payload, which are compared with a tolerance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub floats: Vec<u64>,
-    /// The vectors that Qdrant may re-encode.
+    /// Sketches of the vectors that Qdrant may re-encode, which are compared with a tolerance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sketches: Vec<Sketch>,
 }
@@ -44,18 +44,18 @@ pub struct PointDigest {
 /// distance between their vectors.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sketch {
-    /// Sums of the components, each with its own fixed sequence of signs.
+    /// Sums of the vector's components, each with its own fixed sequence of signs.
     pub projections: [f64; 8],
-    /// The distance that re-encoding can explain.
+    /// The largest distance between two vectors that Qdrant's re-encoding can explain.
     pub tolerance: f64,
 }
 
 impl PointDigest {
-    /// Whether both are the same point, up to Qdrant's own rounding.
+    /// Whether both digests describe the same point, apart from Qdrant's own rounding.
     pub fn matches(&self, other: &Self) -> bool {
         let mut floats = self.floats.iter().zip(&other.floats);
         let mut sketches = self.sketches.iter().zip(&other.sketches);
-        // The hash covers the numbers of floats and sketches.
+        // The hash covers how many floats and sketches there are, so equal hashes imply equal lengths.
         self.hash == other.hash
             && floats.all(|(ours, theirs)| ours.abs_diff(*theirs) <= FLOAT_DRIFT)
             && sketches.all(|(ours, theirs)| ours.matches(theirs))
@@ -73,7 +73,7 @@ impl Sketch {
 /// The digests of one point on every replica; `None` where the point is absent.
 pub type Values = BTreeMap<PeerId, Option<PointDigest>>;
 
-/// The replicas that do not hold this value.
+/// The peers whose replica has a different value for the point than `value`.
 fn dissenters(values: &Values, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
     let differs = |other: &Option<PointDigest>| match (value, other) {
         (Some(value), Some(other)) => !value.matches(other),
@@ -83,7 +83,7 @@ fn dissenters(values: &Values, value: Option<&PointDigest>) -> BTreeSet<PeerId> 
     differing.map(|(peer, _)| *peer).collect()
 }
 
-/// Whether all replicas hold the same value.
+/// Whether all replicas hold the same value for a point.
 pub fn agree(values: &Values) -> bool {
     let mut all = values.values();
     all.any(|value| dissenters(values, value.as_ref()).is_empty())
@@ -92,7 +92,7 @@ pub fn agree(values: &Values) -> bool {
 /// The result of a vote on one point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Majority {
-    /// An unmarked replica that holds the majority's value.
+    /// A peer whose replica holds the majority's value and is not marked as incomplete.
     pub source: PeerId,
     /// The replicas that hold another value.
     pub outvoted: BTreeSet<PeerId>,
@@ -109,7 +109,7 @@ pub fn vote(values: &Values, marks: &IncompleteReplicas) -> Option<Majority> {
     options.find(|option| option.outvoted.len() * 2 < values.len())
 }
 
-/// Whether every replica has `now` received each write that any replica had received `before`.
+/// Whether, according to the clock ticks, every replica has `now` received each write that any had received `before`.
 pub fn caught_up(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> bool {
     let mut received = before.values().flatten();
     before.keys().eq(now.keys())
@@ -160,7 +160,7 @@ impl<Id: Ord> Candidates<Id> {
         }
     }
 
-    /// The first and the last id to read again; `None` when no further read is needed.
+    /// The first and the last point id to read again; `None` when no further read is needed.
     pub fn open_range(&self) -> Option<(&Id, &Id)> {
         let open = self.points.values().any(|point| point.reads < STABLE_READS);
         let mut ids = self.points.keys().filter(|_| open);
@@ -183,7 +183,7 @@ impl<Id: Ord> Candidates<Id> {
         });
     }
 
-    /// The outcome; `None` if a point that no client wrote may still be waiting for a pending write.
+    /// Classifies the points as differing or changing; `None` if an unchanged point may still await a pending write.
     pub fn finish(self) -> Option<Confirmed<Id>> {
         let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());
         for (id, point) in self.points {
@@ -207,7 +207,7 @@ impl<Id: Ord> Candidates<Id> {
 struct Points {
     count: u64,
     named: Vec<String>,
-    /// Identifies the points and their values.
+    /// A checksum of the points and their values, which shows whether a later scan found the same difference.
     checksum: u64,
 }
 
@@ -229,7 +229,7 @@ pub struct Tally {
     outvoted: BTreeMap<PeerId, Points>,
     undecided: Points,
     changing: usize,
-    /// A replica's clocks showed it to be behind after the scan had started.
+    /// Whether a replica was marked as missing writes after the scan had started, which invalidates the scan.
     outdated: bool,
 }
 
@@ -248,12 +248,13 @@ pub enum Verdict {
     /// Few points differ, or a transfer would destroy a value that was not outvoted. This replica's outvoted
     /// points are overwritten one by one.
     Rewrite(PeerId),
-    /// Points differ, and the vote authorises no repair.
+    /// Points differ, but the vote justifies no automatic repair, so only an alarm is raised.
     Alarm,
 }
 
 impl Tally {
-    /// An empty tally for these replicas, with their marks now and when the scan of all points began.
+    /// Creates an empty tally. `marks` are the replicas marked as incomplete now, and `at_scan` those that were when
+    /// the scan of all points began.
     pub fn new(
         replicas: BTreeSet<PeerId>,
         marks: IncompleteReplicas,
@@ -305,7 +306,7 @@ impl Tally {
                 Verdict::Inconclusive
             };
         }
-        // Clocks win over the vote: the minority may be the only holder of an acknowledged write.
+        // Missed writes take precedence over the vote: the minority may be the only holder of an acknowledged write.
         if self.marks.values().any(|mark| *mark == MissingData::Writes) {
             return Verdict::Alarm;
         }
@@ -337,7 +338,7 @@ impl Tally {
         )
     }
 
-    /// The replica marks to store in the cluster metadata to carry out a verdict.
+    /// Which replicas to mark as incomplete, or as verified, in the cluster metadata to carry out `verdict`.
     pub fn marks(&self, verdict: &Verdict) -> ComparedReplicas {
         let replicas = self.replicas.iter().copied();
         match verdict {

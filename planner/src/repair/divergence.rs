@@ -22,7 +22,7 @@ pub struct Difference {
     behind: BTreeSet<PeerId>,
 }
 
-/// What the clocks of a shard's replicas show.
+/// Whether a shard's replicas have all received the same writes, according to their Qdrant clock ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DivergenceState {
     /// No replica is behind.
@@ -30,23 +30,23 @@ pub enum DivergenceState {
     Equal,
     /// A replica was behind in a recent comparison.
     Suspect,
-    /// The same replicas stay behind.
+    /// The same replicas have been behind in several consecutive comparisons.
     Diverged,
 }
 
-/// A change of a shard's state.
+/// A change in whether a shard's replicas have diverged.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 #[display("shard {shard}: {difference}")]
 pub struct Change {
     /// The affected shard.
     pub shard: ShardRef,
-    /// Its new state.
+    /// The shard's new divergence state.
     pub verdict: DivergenceState,
-    /// How its replicas differ.
+    /// Which of the shard's replicas are missing writes.
     pub difference: Difference,
 }
 
-/// The state of all shards between two comparisons.
+/// The divergence state of every shard, kept from one comparison of replica clocks to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Divergence {
     shards: BTreeMap<ShardRef, ShardState>,
@@ -54,7 +54,7 @@ pub struct Divergence {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ShardState {
-    /// The ticks of the previous comparison, unless it was interrupted.
+    /// Each replica's clock ticks in the previous comparison; `None` if that was interrupted.
     ticks: Option<BTreeMap<PeerId, Ticks>>,
     differing: Difference,
     /// How many comparisons in a row found `differing`.
@@ -96,8 +96,8 @@ impl Divergence {
         })
     }
 
-    /// The replicas that the last comparison found behind. They are marked at once, because the writer's next
-    /// write hides the gap.
+    /// The replicas that the last comparison found to be missing writes. They are marked as incomplete at once, because
+    /// the next write with the same clock hides the gap.
     pub fn behind(&self, shard: &ShardRef) -> Option<&BTreeSet<PeerId>> {
         let state = self.shards.get(shard)?;
         (state.streak > 0).then_some(&state.differing.behind)
@@ -122,7 +122,7 @@ impl Divergence {
         self.shards.retain(|shard, _| exists(shard));
     }
 
-    /// The shards in this state.
+    /// The shards whose divergence state is `verdict`, each with the replicas that are behind.
     pub fn of(&self, verdict: DivergenceState) -> impl Iterator<Item = (&ShardRef, &Difference)> {
         let of = move |(_, state): &(&ShardRef, &ShardState)| state.verdict == verdict;
         let all = self.shards.iter().filter(of);

@@ -15,7 +15,7 @@ use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
 pub use crate::repair::cluster_view::{ExtraReplicaCount, ExtraReplicas};
 
-/// Updates the counts after `action`, planned from `view`, was sent to Qdrant.
+/// Updates the counts of extra replicas after `action`, planned from `view`, was sent to Qdrant.
 pub fn begun(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairAction) {
     match action {
         RepairAction::Replicate { shard, to, .. } => {

@@ -20,7 +20,7 @@ pub(crate) struct PeerLoad<'a> {
     pub(crate) bytes: u64,
 }
 
-/// The totals for one iteration.
+/// Replica counts and sizes per peer and per collection, for one iteration.
 #[derive(Debug)]
 pub(crate) struct ClusterCounts<'a> {
     /// The live voters that are neither draining nor shutting down, by id.

@@ -49,13 +49,13 @@ impl Liveness {
 /// An independent signal, observed in this iteration, that confirms that an unreachable peer is dead.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeathWitness {
-    /// Its task's heartbeat in the store has stopped.
+    /// The heartbeat of the peer's task in the store has stopped.
     #[display("its heartbeat has stopped")]
     HeartbeatStopped,
-    /// Its address is no longer in DNS.
+    /// The peer's address is no longer in DNS.
     #[display("it is no longer in DNS")]
     NotInDns,
-    /// Another task has taken over its address.
+    /// Another task has taken over the peer's address.
     #[display("another task has taken over its address")]
     AddressTaken,
 }

@@ -31,7 +31,7 @@ pub struct Measure {
     pub waiting_tasks: u64,
     /// Members that are waiting for permission to become ready.
     pub unready: u64,
-    /// Outstanding permissions.
+    /// Permissions that are granted and not cleared yet.
     grants: u64,
     /// The total shortfall of the collections' replication factors against the configured one.
     pub factors: u64,

@@ -18,8 +18,8 @@ use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::first_under_replicated;
 
-/// Qdrant acknowledges a transfer only after applying it, so one that is still not visible after this long has
-/// failed between two observations.
+/// A requested transfer that is still not visible after this long has failed between two observations, because Qdrant
+/// acknowledges a transfer only after applying it.
 const TRANSFER_VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The controller's state between iterations.
@@ -41,7 +41,7 @@ pub struct ControllerMemory {
     not_stopped_by_ecs: Vec<TaskId>,
 }
 
-/// The outstanding permission and its timers.
+/// The permission that a task currently holds, its age, and the time since that task was last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Granted {
     grant: Grant,

@@ -18,14 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::PeerId;
 
-/// The newest tick of each clock; a writer has several.
+/// The newest write number (tick) that a replica has seen for each Qdrant clock, keyed by peer and clock id.
 pub type Ticks = BTreeMap<(PeerId, u32), u64>;
 
 /// The kind of data that a replica is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {
-    /// The replica must not be a source, but there is not enough evidence to replace it.
+    /// The replica may be missing data. It must not be a source, but there is not enough evidence to replace it.
     Unclear,
     /// The replica differs from the majority on some points.
     Points,
@@ -47,8 +47,8 @@ impl MissingData {
     }
 }
 
-/// The replicas that have an older tick than another. A clock that advanced on any replica between the two reads
-/// is ignored; the other clocks are conclusive even under write load.
+/// The replicas that are missing writes, because they have an older clock tick than another replica. A clock that
+/// advanced on any replica between the two reads is ignored; the other clocks are conclusive even under write load.
 pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> BTreeSet<PeerId> {
     let clocks: BTreeSet<_> = now.values().flat_map(BTreeMap::keys).collect();
     let mut behind = BTreeSet::new();
@@ -90,8 +90,8 @@ pub fn without_interrupted_writes(
     replicas
 }
 
-/// Whether at least half of the replicas are behind. Replacing them destroys the majority's content, so the
-/// others' points are counted first.
+/// Whether the replicas' points must be counted before any is rebuilt. That is the case if at least half of them, but
+/// not all, are behind, because replacing them destroys the majority's content.
 pub fn needs_counts(behind: &BTreeSet<PeerId>, replicas: usize) -> bool {
     behind.len() * 2 >= replicas && behind.len() < replicas
 }
@@ -115,8 +115,8 @@ pub fn lacking(
     fewer.chain(older).collect()
 }
 
-/// The marks after a comparison. Later writes hide missing ones, so only a transfer clears
-/// [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
+/// Updates the replicas marked as incomplete after a comparison. Later writes hide missing ones, so only a transfer
+/// clears [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
 pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
     let mut all = known.clone();
     all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));

@@ -64,8 +64,8 @@ pub fn plan_repairs(
     planned(settings, memory, view, &steps::ALL, false)
 }
 
-/// Plans permissions only. They change no replica or peer, so they are granted even when repairs are disabled;
-/// otherwise new tasks would wait forever.
+/// Plans only the permissions to join and to become ready. They change no replica or peer, so they are granted even
+/// when repairs are disabled; otherwise new tasks would wait forever.
 pub fn plan_permissions(
     settings: &ControllerSettings,
     memory: &ControllerMemory,

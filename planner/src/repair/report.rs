@@ -38,7 +38,7 @@ pub struct ClusterReport {
     pub crowded: usize,
     /// Shards without a healthy replica.
     pub unavailable: Vec<ShardRef>,
-    /// The shards in `dark` that are recorded as lost; their collections need a restore.
+    /// The shards in `unavailable` that are recorded as lost; their collections need a restore.
     pub broken: Vec<ShardRef>,
     /// Collections that could not be read.
     pub unread: Vec<CollectionName>,

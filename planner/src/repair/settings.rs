@@ -14,7 +14,7 @@ pub struct ControllerSettings {
     /// The grace period for replicas on a peer that is not a Raft member. It is needed because the peer list and the
     /// replicas are read in separate requests.
     pub unlisted_timeout: Duration,
-    /// How long a missing replica waits for the replacement task after a peer is lost, unless only one is left.
+    /// How long replication waits for the replacement task after a peer is lost, unless a shard has only one replica.
     pub replacement_wait: Duration,
     /// The grace period for hung or unreachable peers. After it, their replicas no longer count for a shard that has
     /// only one healthy replica.
@@ -43,7 +43,7 @@ pub struct ControllerSettings {
     pub balance_percent: u64,
     /// Rebalancing by size also requires the two peers to differ by at least this many bytes.
     pub balance_bytes: u64,
-    /// Lower replication factors are raised to this one; `None` leaves them unchanged.
+    /// Collections with a lower replication factor are raised to this one; `None` leaves them unchanged.
     pub wanted_factor: Option<u32>,
 }
 

@@ -9,8 +9,8 @@ use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{Refusal, transfer_refusal};
 
-/// The maximum number of concurrent small transfers per peer. 64 is no faster (`bench-many`): the target lags so far
-/// behind in Raft that Qdrant's ten-second waits time out.
+/// The maximum number of concurrent transfers of small shards per peer. A limit of 64 is no faster (`bench-many`): the
+/// target lags so far behind in Raft that Qdrant's ten-second waits time out.
 const SMALL_AT_ONCE: usize = 16;
 
 /// Checks that this transfer may run alongside those in progress.

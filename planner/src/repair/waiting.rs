@@ -66,7 +66,7 @@ pub enum Waiting {
         peer: PeerId,
         /// The failure detector's assessment.
         liveness: Liveness,
-        /// The number of replicas that it holds.
+        /// The number of replicas that the peer holds.
         replicas: usize,
     },
     /// A peer's zone is unknown, so zone balancing skips it.
@@ -75,7 +75,7 @@ pub enum Waiting {
     Unlisted {
         /// The former member.
         peer: PeerId,
-        /// The number of replicas listed on it.
+        /// The number of replicas that Qdrant lists on the former member.
         replicas: usize,
     },
     /// A dead peer stays in Raft because it holds the last replica of some shards.
@@ -105,7 +105,7 @@ pub enum Waiting {
     },
     /// The orders in the cluster metadata cannot be read, so no new order is written.
     OrdersUnread(String),
-    /// A permission is outstanding, and only one is granted at a time.
+    /// A task holds the permission to join, serve or quarantine its data, and only one is granted at a time.
     Granted(Grant),
     /// New tasks may not become ready until the cluster is fully replicated.
     ReadyWaits {

@@ -19,7 +19,7 @@ use crate::records::backup::missing::Missing;
 use crate::repair::cluster_view::{ClusterView, Collection};
 use crate::shutdown::hand_over::{Collections, HandOverHopeless, can_save_alone};
 
-/// The inputs to the final backup decision, once the hand-over has proved impossible.
+/// The inputs to the final backup decision, once the stopping task's replicas cannot be handed over to other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct FinalBackupInput<'a> {
     /// Whether backups are enabled.
@@ -39,12 +39,12 @@ pub struct FinalBackupInput<'a> {
 /// How a final backup is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FinalBackupWay {
-    /// By this task alone, with Qdrant isolated. No other peer holds any data.
+    /// This task makes the backup alone, with Qdrant isolated. No other peer holds any data.
     Alone,
-    /// Together with the other stopping tasks.
+    /// All stopping tasks make one backup together.
     Together,
-    /// By this task alone, while the only other peer keeps running. Collections that moved there are recorded as
-    /// missing.
+    /// This task makes the backup alone, while the only other peer keeps running. Collections that moved to that peer
+    /// are recorded as missing.
     Unmoved,
 }
 
@@ -94,8 +94,9 @@ impl NoFinalBackup {
     }
 }
 
-/// Whether a retry could back up what is missing. A shard without any Active replica, such as one left by an aborted
-/// `replicate_points`, must not cause the latest writes of all other collections to be lost.
+/// Whether retrying the final backup could include the `missing` shard or collection. A shard without any Active
+/// replica, such as one left by an aborted `replicate_points`, must not cause the latest writes of all other
+/// collections to be lost.
 pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
     let shard = missing
         .shard

@@ -33,7 +33,7 @@ pub struct HandOverInput<'a> {
     pub collections: &'a Collections,
     /// Whether the controller is paused or in plan-only mode.
     pub held: bool,
-    /// Whether this task is still serving clients. The hand-over does not start until it has stopped.
+    /// Whether this task is still serving clients. The hand-over does not start until it has finished doing so.
     pub lingers: bool,
     /// Whether backups are enabled and a final backup would need all the remaining time.
     pub backup_is_due: bool,
@@ -220,13 +220,14 @@ fn is_only_holder(shard: &Shard, peer: PeerId) -> bool {
     active.map(|(holder, _)| *holder).eq([peer])
 }
 
-/// Whether a backup of this peer alone saves a collection. Only with at most two voters: a majority without this
-/// peer would go on creating collections and backups, which this one would contradict.
+/// Whether a backup of this peer alone would save at least one collection. That requires at most two voters: a majority
+/// without this peer would keep creating collections and backups, which this backup would contradict.
 pub(crate) fn can_save_alone(seen: &Observation, collections: &Collections, us: PeerId) -> bool {
     seen.disk.voters.len() <= 2 && known(collections).any(|collection| is_only_on(collection, us))
 }
 
-/// Whether a collection is partly here alone and partly elsewhere. Only the end of its move saves it.
+/// Whether a collection has some shards only on this peer and others elsewhere. A backup of this peer alone cannot save
+/// it, so its move must finish.
 fn is_half_moved(collections: &Collections, us: PeerId) -> bool {
     known(collections).any(|collection| {
         let mut shards = collection.shards.values();
@@ -272,15 +273,15 @@ impl HandOverHopeless {
     }
 }
 
-/// Whether other nodes may still list this peer after the hand-over. `verdict` is `None` if there was no result. If so,
-/// the heartbeat record must stay, because they detect the task's end by its stopped heartbeat. The controller removes
-/// the record later.
+/// Whether other nodes may still list this peer after the hand-over. Its heartbeat record must then stay, because they
+/// detect the task's end by its stopped heartbeat; the controller removes the record later. `verdict` is `None` if the
+/// hand-over had no result.
 pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool {
     match verdict {
         Some(HandOverDecision::Done { .. } | HandOverDecision::GiveUp(HandOverHopeless::Alone)) => {
             false
         }
-        // Qdrant may only be in its restart backoff.
+        // Qdrant may merely be in its restart backoff, in which case other nodes still list this peer.
         Some(HandOverDecision::GiveUp(HandOverHopeless::NoPeer)) => seen.disk.joined,
         _ => true,
     }

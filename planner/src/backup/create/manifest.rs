@@ -63,7 +63,7 @@ impl fmt::Display for NoManifest {
     }
 }
 
-/// The planned shards that have no part record yet.
+/// The planned shards that have no part record (the record of an upload's result) yet.
 pub fn outstanding<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
@@ -77,8 +77,8 @@ pub fn outstanding<'a>(
         .collect()
 }
 
-/// The outstanding shards whose source may still deliver them. Shards whose source is certainly lost are excluded, so
-/// that they do not delay the rest of the backup.
+/// The shards without an upload result that the backup still waits for. Shards whose source replica is certainly lost
+/// are excluded, so that they do not delay the rest of the backup.
 pub fn awaited<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
@@ -104,7 +104,7 @@ pub fn awaited<'a>(
         .collect()
 }
 
-/// Creates the manifest once all parts have arrived or are no longer expected.
+/// Creates a backup's manifest once every shard's upload has a result or is no longer expected.
 ///
 /// # Errors
 /// Fails if nothing could be restored from the backup, or if the collections cannot be listed.
@@ -173,7 +173,7 @@ pub fn create_manifest(
 }
 
 /// Moves the aliases of a collection that was deleted during the backup to the collections they point to now. Returns
-/// `false` and changes nothing if a target is not complete in this backup, because the alias would be lost.
+/// `false` and changes nothing if one of those is incomplete in this backup, because its alias would be lost.
 fn move_aliases(
     gone: &PlannedCollection,
     entries: &mut [CollectionEntry],
@@ -354,7 +354,7 @@ fn active_throughout(
     }
 }
 
-/// Finds the part record of one planned shard.
+/// Finds the record of the upload result for one planned shard.
 pub(super) fn part<'a>(
     parts: &'a [PartRecord],
     index: CollectionIndex,

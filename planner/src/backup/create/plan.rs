@@ -38,11 +38,11 @@ use crate::time::Utc;
 /// The configuration of each collection, by name. A collection without an entry was not queried.
 pub type CollectionDescriptions = BTreeMap<CollectionName, Observed<CollectionDescription>>;
 
-/// The source of each shard, and the bytes of its snapshot.
+/// For each shard, the peer that uploaded it for an earlier backup, and the size of that snapshot in bytes.
 pub type PreviousSources = BTreeMap<ShardRef, (PeerId, u64)>;
 
-/// The source replicas of one collection in a backup. A source that timed out is included with size 0, because it can
-/// resume from what it has already uploaded.
+/// The peer that uploaded each shard of a backed-up collection. A peer whose upload timed out is included with size 0,
+/// because the next backup can reuse what it has already uploaded.
 pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
     let stored = entry
         .files
@@ -90,7 +90,7 @@ pub struct BackupOrder {
     /// clients could write to last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
     /// clients, or if every Active replica is known to have every acknowledged write.
     pub shut: BTreeMap<PeerId, Duration>,
-    /// Where each shard was read from for the newest backup that lists it.
+    /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous: PreviousSources,
     /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deleted`].
     pub deleted: BTreeMap<CollectionName, BackupId>,
@@ -311,9 +311,9 @@ fn assign_sources(
     chosen
 }
 
-/// Picks the smallest shard whose source uploads more than twice as many shards as the node of another replica, and
-/// returns it with that node. Without this rebalancing, the first task would remain the source forever. Each move
-/// narrows the gap, so the moves converge.
+/// Picks one shard whose backup source should change, and the new source peer: the smallest shard whose source uploads
+/// more than twice as many shards as another peer with a replica. Without this rebalancing, the first task would remain
+/// the source forever. Each move narrows the gap, so the moves converge.
 fn shard_to_rebalance(
     order: &BackupOrder,
     view: &ClusterView,

@@ -26,7 +26,7 @@ pub const FINISH_WITHIN: Duration = Duration::from_secs(60 * 60);
 pub struct UnfinishedBackup<'a> {
     /// The stored plan of the backup.
     pub plan: &'a BackupPlan,
-    /// The part records that have been written so far.
+    /// The records of the shard uploads that have ended so far.
     pub parts: &'a [PartRecord],
     /// The age of the plan by the wall clock, or the time since this controller first saw it, whichever is longer.
     pub age: Duration,
@@ -36,14 +36,14 @@ pub struct UnfinishedBackup<'a> {
     pub generation: &'a GenerationId,
     /// The current peers and replicas.
     pub view: &'a ClusterView,
-    /// The maximum age, normally [`FINISH_WITHIN`].
+    /// The age at which the backup is aborted, normally [`FINISH_WITHIN`].
     pub limit: Duration,
 }
 
 /// What to do with an unfinished backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResumeDecision {
-    /// Wait for the remaining parts and write the manifest. Tasks upload their shards without further instructions.
+    /// Wait for the remaining shard uploads, which need no further instructions, and write the manifest.
     Finish,
     /// Abort the backup by writing a tombstone.
     GiveUp(GiveUpReason),
@@ -106,7 +106,7 @@ pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
 }
 
-/// Why a collection can no longer be completed, if that is certain. Uncertain cases are left to the time limit.
+/// Why a collection can no longer be completed in the backup, if that is certain. Uncertain cases wait for the timeout.
 fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<CollectionLoss> {
     if !planned.missing.is_empty() {
         return Some(CollectionLoss::Planned);

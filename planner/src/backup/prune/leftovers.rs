@@ -11,8 +11,8 @@ use crate::records::backup::ids::BackupId;
 /// The number of backup intervals in [`settles_after`], before it is capped at one hour.
 const SLOTS: u32 = 4;
 
-/// The time after which no late writes are expected. A file that has not been modified for this long is abandoned: a
-/// hung writer times out much earlier, and every task has learned by then that the backup has ended.
+/// The time after which no late writes to a backup's folder are expected. A file unmodified for this long is abandoned:
+/// a hung writer times out much earlier, and every task has learned by then that the backup has ended.
 pub fn settles_after(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
     scheduled_times.min(FINISH_WITHIN)

@@ -50,7 +50,7 @@ pub enum KeepReason {
     },
     /// The newest complete backup of this collection in the tier's period that starts at the given time.
     Tier(CollectionName, Tier, Utc),
-    /// The collection failed verification, but is kept as long as it would be if it had passed.
+    /// The collection failed verification in this backup, which is still kept as long as if it had passed.
     Suspect(CollectionName, Tier, Utc),
     /// Backups are failing, and this is one of the newest good backups of the collection.
     Failing(CollectionName),
@@ -60,7 +60,7 @@ pub enum KeepReason {
     ProvenCollection(CollectionName, VerificationLevel),
     /// The newest backup that passed verification at this level as a whole.
     Proven(VerificationLevel),
-    /// The newest backup of all collections, which holds the only current list of deleted collections.
+    /// The newest backup that covers all collections. It holds the only current list of deleted collections.
     Ends,
 }
 

@@ -64,8 +64,8 @@ pub fn next_repository_step(
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let has_no_folder = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    // The folder must be missing from two listings an hour apart. A node that is stopped daily would never reach a full
-    // day, and marked packs are kept for two more days anyway.
+    // The folder must be missing from two listings an hour apart. A node that is stopped daily would never observe it
+    // missing for a full day, and packs that are marked for deletion are kept for two more days anyway.
     let stays_missing = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
     // Keep restic snapshots that are older than every folder: an operator may have moved their folders elsewhere.
     let has_older_folder = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);

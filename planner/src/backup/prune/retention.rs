@@ -131,9 +131,9 @@ pub fn decide_retention(
     within_budget(settings, backups, kept)
 }
 
-/// Postpones the deletion of restorable backups while any `doubted` (missing or corrupt) pack is not yet `checked`. A
-/// backup that needs such a pack counts as good until it is verified again, and would displace intact backups. Returns
-/// the number of postponed deletions.
+/// Postpones the deletion of restorable backups while any `doubted` (missing or corrupt) restic pack is not yet
+/// `checked`. A backup that needs such a pack counts as good until it is verified again, and would displace intact
+/// backups. Returns the number of postponed deletions.
 ///
 /// Only the newest two days' worth of expired backups are held back. If verification is disabled or stuck, retention is
 /// therefore delayed but never stopped, however often the leader changes.
@@ -238,7 +238,7 @@ fn keep_for_collection(
                 keep(backup, KeepReason::Tier(name.clone(), tier, begin));
             },
         );
-        // It is still kept as long as a good one would be, so that a false verification failure destroys nothing.
+        // Keep a backup that failed verification as long as a good one, so that a false failure destroys nothing.
         let all = statuses.iter().copied();
         newest_of_each(settings, tier, count, all, |backup, begin, status| {
             if status.failed {
@@ -268,8 +268,8 @@ fn keep_for_collection(
     }
 }
 
-/// Calls `found` for the newest backup in each of the last `count` buckets that have a backup. A backup that does not
-/// contain the collection makes its bucket count, but is not passed to `found`.
+/// Calls `found` for the newest backup in each of the tier's last `count` periods that have a backup. A backup that
+/// does not contain the collection makes its period count, but is not passed to `found`.
 fn newest_of_each(
     settings: &RetentionSettings,
     tier: Tier,
@@ -332,7 +332,7 @@ impl Tier {
     /// All tiers, from the shortest period to the longest.
     pub const ALL: [Self; 4] = [Self::Slot, Self::Hour, Self::Day, Self::Month];
 
-    /// How many buckets of this tier are kept.
+    /// The number of this tier's periods (intervals, hours, days or months) for which a backup is kept.
     pub fn count(self, settings: &RetentionSettings) -> u64 {
         match self {
             Self::Slot => {
@@ -345,7 +345,7 @@ impl Tier {
         }
     }
 
-    /// The start of the bucket that contains `at`.
+    /// The start of the interval, hour, day or month that contains `at`, depending on the tier.
     pub fn begin(self, interval: Interval, at: Utc) -> Utc {
         let of = |seconds| at.minus(Duration::from_secs(at.unix() % seconds));
         match self {

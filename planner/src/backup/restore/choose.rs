@@ -24,9 +24,9 @@ pub enum WantedCollections {
 /// The result of choosing a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChosenBackup {
-    /// `None` if no backup is usable.
+    /// The backup to restore; `None` if no backup is usable.
     pub backup: Option<BackupId>,
-    /// A newer backup is corrupt, so this one is read and hashed before it is used.
+    /// Whether the chosen backup is read and hashed before it is used, because a newer one is corrupt.
     pub verify_first: bool,
     /// The newer backups that were skipped, newest first.
     pub skipped: Vec<(BackupId, SkipReason)>,
@@ -60,9 +60,9 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    /// Whether an older backup may be restored automatically, because this one is not a full backup or is corrupt.
-    /// Otherwise an operator must accept the loss: the backup may be only temporarily unreadable, or falling back would
-    /// roll back every collection for the sake of one.
+    /// Whether a backup skipped for this reason allows an automatic fallback to an older one, because it is not a full
+    /// backup or is corrupt. Otherwise an operator must accept the loss: the backup may be only temporarily unreadable,
+    /// or falling back would roll back every collection for the sake of one.
     pub fn is_settled(&self) -> bool {
         match self {
             Self::Tombstoned | Self::Unfinished | Self::OfOne | Self::Failed(_) | Self::GivenUp => {
@@ -144,7 +144,7 @@ pub fn choose_after_total_loss(
     (choice, BTreeMap::new())
 }
 
-/// The source backup of each collection that `newest` cannot provide, or `None` if any source is uncertain.
+/// The older backup to use for each collection that `newest` cannot provide, or `None` if any choice is uncertain.
 fn older_sources(
     backups: &[KnownBackup],
     newest: BackupId,
@@ -278,7 +278,7 @@ fn restorable_missing(
     missing
 }
 
-/// The collections that earlier backups have, that this one is missing, and whose deletion was not recorded.
+/// The collections that earlier backups have, that backup `id` is missing, and whose deletion was not recorded.
 fn unexplained_missing(
     backups: &[KnownBackup],
     id: BackupId,

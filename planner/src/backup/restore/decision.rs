@@ -30,7 +30,7 @@ pub struct RestoreDecision {
     pub at: Utc,
     /// The operator's choice.
     pub what: DecidedRestore,
-    /// The collections that the decision gives up, as reported to the operator.
+    /// The collections that are lost as a result of this decision, as reported to the operator.
     #[serde(default)]
     pub lost: BTreeSet<CollectionName>,
 }
@@ -86,7 +86,7 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
     }
 }
 
-/// The record after `by` accepts the loss. Unrestored collections are marked for deletion.
+/// Returns the restore progress after operator `by` accepts the loss. Unrestored collections are marked for deletion.
 pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
     let mut record = record.clone();
     for at in record.collections.values_mut() {
@@ -98,7 +98,7 @@ pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
     record
 }
 
-/// The record with its choice of backup cleared, ready to start from another one.
+/// Returns the restore progress with its choice of backup cleared, ready to start from another backup.
 pub fn instead(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
         backup: None,

@@ -40,7 +40,7 @@ pub enum RestoreStep {
     Finish(Option<BackupId>),
 }
 
-/// Derives the next step from the record.
+/// Derives the next step of disaster recovery from its recorded progress.
 pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     if record.finished {
         return RestoreStep::Finished;
@@ -74,9 +74,9 @@ pub fn pending(record: &RestoreProgress) -> Vec<(BackupId, CollectionName)> {
     pending
 }
 
-/// The record after Qdrant has rejected all pending collections: they are left out so that the others can be served.
-/// Returns `None` if nothing is restored yet, because the cause is then unlikely to be one collection, and an empty
-/// cluster is of no use.
+/// Returns the restore progress after Qdrant has rejected all pending collections: they are left out so that the others
+/// can be served. Returns `None` if nothing is restored yet, because the cause is then unlikely to be one collection,
+/// and an empty cluster is of no use.
 pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
     let mut record = record.clone();
     let mut restored = false;
@@ -89,7 +89,7 @@ pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
     restored.then_some(record)
 }
 
-/// The record of a restore for which no backup was chosen yet.
+/// The initial restore progress, before a backup is chosen.
 pub fn empty(generation: GenerationId) -> RestoreProgress {
     RestoreProgress {
         format: FORMAT,
@@ -105,8 +105,8 @@ pub fn empty(generation: GenerationId) -> RestoreProgress {
     }
 }
 
-/// The record for this generation: the stored one, or a new one. A record of an earlier generation is adopted, because
-/// quorum recovery preserves the cluster metadata.
+/// Returns the restore progress for this generation: the stored record, or a new one. A record of an earlier generation
+/// is adopted, because quorum recovery preserves the cluster metadata.
 ///
 /// # Errors
 /// The stored record belongs to another generation that is not older than this one.
@@ -129,8 +129,8 @@ pub fn ours(
     }
 }
 
-/// The record after choosing this backup: its intact collections are pending, and any other collections from a
-/// previously chosen backup are marked for deletion.
+/// Returns the restore progress after choosing this backup: its intact collections are pending, and any other
+/// collections from a previously chosen backup are marked for deletion.
 pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProgress {
     let good = |there: &&CollectionEntry| {
         there.complete && !record.bad.contains(&(manifest.backup, there.name.clone()))
@@ -155,8 +155,8 @@ pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProg
     }
 }
 
-/// Like [`begun`], but takes the collections in `older` from older backups. A collection that is already restored from
-/// the right backup stays restored.
+/// Returns the restore progress after choosing this backup, like [`begun`], but takes the collections in `older` from
+/// older backups. A collection that is already restored from the right backup stays restored.
 pub fn chosen(
     record: &RestoreProgress,
     manifest: &BackupManifest,
@@ -180,7 +180,7 @@ pub fn chosen(
     after
 }
 
-/// The source backup of a collection.
+/// The backup from which this collection is restored.
 pub fn source(record: &RestoreProgress, name: &CollectionName) -> Option<BackupId> {
     record.older.get(name).copied().or(record.backup)
 }
@@ -194,7 +194,7 @@ pub fn restored(record: &RestoreProgress) -> impl Iterator<Item = (&CollectionNa
     done.filter_map(|(name, _)| Some((name, source(record, name)?)))
 }
 
-/// The record after restoring `name` as the collection with this uuid.
+/// Returns the restore progress with collection `name` marked as restored. `uuid` is Qdrant's uuid for it.
 pub fn done(record: &RestoreProgress, name: &CollectionName, uuid: &str) -> RestoreProgress {
     let mut record = record.clone();
     if let Some(at) = record.collections.get_mut(name) {
@@ -205,14 +205,14 @@ pub fn done(record: &RestoreProgress, name: &CollectionName, uuid: &str) -> Rest
     record
 }
 
-/// The record after deleting these collections.
+/// Returns the restore progress without these collections, which have been deleted.
 pub fn cleared(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProgress {
     let mut record = record.clone();
     record.collections.retain(|name, _| !names.contains(name));
     record
 }
 
-/// The record with the restore marked as finished.
+/// Returns the restore progress marked as finished.
 pub fn finished(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
         finished: true,
@@ -220,8 +220,8 @@ pub fn finished(record: &RestoreProgress) -> RestoreProgress {
     }
 }
 
-/// The record after `backup` was found corrupt, and whether the backup is now abandoned. A backup that was not chosen
-/// yet is abandoned immediately. Collections already restored from an abandoned backup are restored again.
+/// Returns the restore progress after `backup` was found corrupt, and whether the backup is now abandoned. A backup
+/// that was not chosen yet is abandoned immediately. Collections restored from an abandoned backup are restored again.
 pub fn failed(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, bool) {
     let mut record = record.clone();
     record.tries = record.tries.saturating_add(1);
@@ -242,8 +242,9 @@ pub fn failed(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, b
     (record, true)
 }
 
-/// Like [`failed`], but abandons only the corrupt collection if there are several. Backups in the repository share
-/// chunks, so one corrupt chunk would otherwise roll every collection back to before that chunk was written.
+/// Records that a collection is corrupt in `backup`. Unlike [`failed`], it abandons only that collection if there are
+/// several: backups in the restic repository share chunks, so one corrupt chunk would otherwise roll every collection
+/// back to before that chunk was written.
 pub fn collection_failed(
     record: &RestoreProgress,
     backup: BackupId,
@@ -255,8 +256,8 @@ pub fn collection_failed(
     }
 }
 
-/// The record after these collections were found corrupt in these backups, and whether they are now abandoned there.
-/// If so, the backup is chosen again, and `older` keeps the source of each restored collection.
+/// Returns the restore progress after the collections in `bad` were found corrupt in their backups, and whether their
+/// retries are used up. If so, a backup is chosen again, and `older` keeps the source of each restored collection.
 pub fn collections_failed(
     record: &RestoreProgress,
     bad: BTreeSet<(BackupId, CollectionName)>,
@@ -274,7 +275,7 @@ pub fn collections_failed(
     (after, true)
 }
 
-/// The record with these collections pending again, because they are missing or incomplete.
+/// Returns the restore progress with these collections pending again, because they are missing or incomplete.
 pub fn undone(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProgress {
     let mut record = record.clone();
     for name in names {
@@ -288,7 +289,7 @@ pub fn undone(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProg
 /// Qdrant's uuid of each existing collection.
 pub type Uuids = BTreeMap<CollectionName, String>;
 
-/// The collections of the record that are missing, were replaced, or have a shard without a live Active replica.
+/// The restored collections that have since disappeared, been recreated, or lost every live Active replica of a shard.
 /// Restoring them again is safe, because no client has been served.
 ///
 /// # Errors
@@ -305,7 +306,7 @@ pub fn lost(
     lost_among(view, there, made)
 }
 
-/// Like [`lost`], for any collections with the uuids that they were restored as.
+/// The collections in `made` that are missing, have another uuid now, or have a shard without a live Active replica.
 pub(super) fn lost_among<'a>(
     view: &ClusterView,
     there: &Uuids,
@@ -380,7 +381,7 @@ pub fn may_delete(
     }
 }
 
-/// Checks that the desired number of tasks has joined. If `late`, the tasks that have joined are enough.
+/// Checks that the desired number of tasks has joined before a restore. If `late` is set, any number is enough.
 ///
 /// # Errors
 /// Cluster formation is incomplete, or tasks are missing.
@@ -397,8 +398,8 @@ pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obsta
     }
 }
 
-/// Whether an incomplete formation already has every task that ECS wants. This happens when the service was scaled in
-/// before the total loss, so no more peers will join.
+/// Whether the cluster is below its initial size but already has the ECS desired count of tasks. This happens when the
+/// service was scaled in before the total loss, so no more peers will join.
 pub fn has_all_desired_tasks(view: &ClusterView) -> bool {
     let enough = |wanted| wanted > 0 && here(view) >= wanted;
     let service = &view.service;
@@ -415,8 +416,8 @@ fn here(view: &ClusterView) -> usize {
 /// The peers that hold each shard.
 pub type Holders = BTreeMap<ShardId, BTreeSet<PeerId>>;
 
-/// The holders of each shard of a new collection, once all replicas are in their final place. A replica must not move
-/// while it is loaded.
+/// The peers that hold each shard of a newly created collection, once all replicas are in their final place. A replica
+/// must not move while its snapshot is being loaded.
 ///
 /// # Errors
 /// The reason why placement is not finished.

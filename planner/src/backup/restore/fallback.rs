@@ -48,8 +48,8 @@ pub fn aliases(
     aliases
 }
 
-/// One message for each collection of the newest backup that is not restored from it, grouped by the backup to pin.
-/// `decided` means that an operator chose the backup, so newer ones are ignored.
+/// One warning for each collection of the newest backup that was left out or restored from an older backup, grouped by
+/// the backup to pin. `decided` means that an operator chose the backup, so newer ones are ignored.
 pub fn shortfalls(
     backups: &[KnownBackup],
     record: &RestoreProgress,

@@ -19,7 +19,7 @@ use crate::repair::cluster_view::ClusterView;
 /// The next step of a manual restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobStep {
-    /// The job has ended.
+    /// The restore job has finished or failed.
     Over,
     /// Record that these collections are being restored, before any of them is created.
     Begin(Vec<CollectionName>),
@@ -27,7 +27,7 @@ pub enum JobStep {
     Make(Vec<CollectionName>),
     /// Check the restored collections once more before assigning aliases.
     Check,
-    /// Remove the marks and assign the aliases.
+    /// Remove the job's token from the restored collections' metadata, and assign the aliases.
     Name,
     /// Delete these collections, then fail the job with this reason.
     Undo(Vec<CollectionName>, String),
@@ -64,7 +64,7 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     }
 }
 
-/// The job with collection `name` in state `at`.
+/// Returns the restore job with collection `name` in state `at`.
 pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) -> RestoreJob {
     let mut job = job.clone();
     if let Some(piece) = job.pieces.get_mut(name) {
@@ -73,7 +73,7 @@ pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) ->
     job
 }
 
-/// The job in this state. An ended job drops the fields that earlier releases cannot read.
+/// Returns the restore job with a new state. An ended job drops the fields that earlier releases cannot read.
 pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     let mut job = RestoreJob {
         state,
@@ -88,7 +88,7 @@ pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     job
 }
 
-/// The job after its backup was found corrupt. It is rolled back after [`TRIES`] failures.
+/// Returns the restore job after its backup was found corrupt. The job is rolled back after [`TRIES`] failures.
 pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
     let mut job = job.clone();
     job.tries = job.tries.saturating_add(1);
@@ -98,7 +98,7 @@ pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
     job
 }
 
-/// The job after an operator cancels it. Once aliases are being assigned, the restored collections are kept.
+/// Returns the restore job after an operator cancels it. If aliases are being assigned, its collections are kept.
 ///
 /// # Errors
 /// The job has already ended.
@@ -117,7 +117,7 @@ pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str>
     Ok(in_state(job, state))
 }
 
-/// Why a job must not delete or replace a collection.
+/// Why a restore job must not delete or replace a collection.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum JobMustKeep {
     /// The job is assigning aliases or has ended.
@@ -129,7 +129,7 @@ pub enum JobMustKeep {
     /// The collection is fully restored.
     #[display("it is already restored")]
     Done,
-    /// The collection has no mark, or another job's mark.
+    /// The collection's metadata does not hold this job's token ([`crate::records::MARK`]).
     #[display("it does not carry this restore's mark, so the restore did not create it")]
     NoMark,
     /// The request did not ask to replace the collection.
@@ -174,8 +174,8 @@ pub fn may_delete(
     }
 }
 
-/// Checks that the job may delete the collection `old`, which `piece` replaces. `uuid` and `mark` are those of `old`,
-/// freshly read.
+/// Checks that the restore job may delete the existing collection `old`, which the restored collection `piece`
+/// replaces. `uuid` and `mark` are those of `old`, freshly read.
 ///
 /// # Errors
 /// [`JobMustKeep`].

@@ -1,7 +1,7 @@
 //! Decisions of a restore from another cluster's store.
 //!
-//! Backup ids are timestamps, so two clusters often have the same ones. The id in a job with a
-//! [`SourceStore`] therefore never refers to this cluster's backup.
+//! Backup ids are timestamps, so two clusters often have the same ones. The backup id in a restore job with a
+//! [`SourceStore`] therefore never refers to one of this cluster's backups.
 
 use super::request::Refusal;
 use crate::backup::folder::RecordRead;
@@ -10,10 +10,10 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, Tombstone};
 use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 
-/// Every task serves files to its own Qdrant and may become the leader, so all must support `--from`.
+/// Checks that all tasks support `restore --from`: each serves backup files to its own Qdrant, and may become leader.
 ///
 /// # Errors
-/// One of the members is `outdated`.
+/// Fails if `outdated` names a task that does not support it.
 pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
         Err(Refusal::Conflict(format!(
@@ -22,11 +22,11 @@ pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     })
 }
 
-/// The source at `url`, whose `identity.json` names `cluster`. That may be this cluster's id, because a cluster
-/// can start from a copy of another one's store.
+/// Validates the store at `url` as a restore source. `cluster` is the id in its `identity.json`. It may equal this
+/// cluster's id, because a cluster can start from a copy of another cluster's store.
 ///
 /// # Errors
-/// There is no store, or it is the one at `own_url`: retention would not know that a restore reads it.
+/// There is no store at `url`, or it is this cluster's own: retention would not know that a restore is reading it.
 pub fn source_store(
     url: &str,
     cluster: Option<StoreId>,
@@ -47,7 +47,7 @@ pub fn source_store(
 /// The manifest of a backup in `source`, if that backup can still be restored.
 ///
 /// # Errors
-/// [`Refusal::Unread`] is worth a retry. Any other ends the job: nothing keeps the other cluster from pruning.
+/// [`Refusal::Unread`] can be retried. Any other error ends the job: the other cluster may prune its backups.
 pub fn restorable_manifest(
     source: &SourceStore,
     backup: BackupId,
@@ -74,13 +74,13 @@ pub fn restorable_manifest(
     }
 }
 
-/// The other store, while the job reads it. Naming and undoing must finish without it.
+/// The other cluster's store, while the restore job still reads it. Alias assignment and rollback do not need it.
 pub fn store_to_read(job: &RestoreJob) -> Option<&SourceStore> {
     let is_running = job.state == RestoreJobState::Running;
     job.source.as_ref().filter(|_| is_running)
 }
 
-/// The store from which a task may serve files of `backup` for the job `token`: only the one on record.
+/// The other cluster's store from which a task may serve files, if `token` and `backup` match the recorded restore job.
 pub fn store_to_serve<'a>(
     job: &'a RestoreJob,
     token: &Token,
@@ -94,7 +94,7 @@ pub fn own_backup_in_use(job: &RestoreJob) -> Option<BackupId> {
     (!job.is_over() && job.source.is_none()).then_some(job.backup)
 }
 
-/// Adds the store to the reason of a refusal.
+/// Prefixes the error message `why` with the URL of the source store.
 pub fn located(url: &str, why: &str) -> String {
     format!("Cannot restore from {url}: {why}")
 }

@@ -1,8 +1,9 @@
 //! Decides whether a half-restored collection is resumed or restored again from the start.
 //!
-//! The task that holds a replica loads it and remembers the result, so a load survives the controller that ordered it
-//! and never runs twice at a time. Loads are ordered only once a collection has its shard keys and indexes, so any
-//! reported load also proves that the collection needs nothing but data.
+//! A *load* is the recovery of one replica from its backup file. The task that holds the replica runs the load and
+//! remembers the result, so a load survives the controller that ordered it and never runs twice at a time. Loads are
+//! ordered only once a collection has its shard keys and indexes, so any reported load also proves that the collection
+//! needs nothing but data.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +18,13 @@ use crate::repair::cluster_view::{ClusterView, Collection};
 /// How many collections are restored at a time.
 pub const BATCH: usize = 32;
 
-/// The state of one replica's load, as its holder reports it.
+/// The progress of loading a backup file into one replica, as reported by the replica's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoadState {
-    /// Qdrant is downloading or opening the file.
+    /// Qdrant is downloading or opening the backup file.
     Running,
-    /// The replica holds the file's data.
+    /// The replica holds the backup file's data.
     Loaded,
     /// Qdrant returned this error, so the load has ended and can be repeated.
     Failed(String),
@@ -31,16 +32,16 @@ pub enum LoadState {
     Unknown(String),
 }
 
-/// One replica's load.
+/// The loading of a backup file into one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     /// The path of the backup's file on the control port.
     pub file: String,
-    /// How far the load is.
+    /// The progress of loading the file.
     pub state: LoadState,
 }
 
-/// The loads of one collection on one task.
+/// The backup files that one task is loading or has loaded for one collection, by shard.
 pub type Loads = BTreeMap<ShardId, Load>;
 
 /// Checks that the restore of `collection` from `files` can continue with what the peers have loaded.
@@ -84,8 +85,8 @@ fn is_gone(view: &ClusterView, peer: PeerId) -> bool {
         .is_none_or(|liveness| liveness.is_dead())
 }
 
-/// Checks that no live peer can still overwrite or add a replica of a resumed collection. An earlier controller may have
-/// ordered a load on a peer that is no longer a holder.
+/// Checks that no live peer can still overwrite or add a replica of a resumed collection. An earlier controller may
+/// have ordered a load on a peer that no longer holds the shard.
 ///
 /// # Errors
 /// The peer that has not reported, or whose load has not ended.
@@ -93,7 +94,7 @@ pub fn all_loads_ended(
     view: &ClusterView,
     reports: &BTreeMap<PeerId, Loads>,
 ) -> Result<(), Obstacle> {
-    // Repair cannot remove a dead peer during the load, so waiting for its report would never end.
+    // Repair cannot remove a dead peer while replicas are being restored, so waiting for its report would never end.
     for peer in view.peers.keys().filter(|peer| !is_gone(view, **peer)) {
         let loads = reports.get(peer);
         let loads = loads.ok_or_else(|| format!("peer {peer} has not reported its loads"))?;
@@ -106,8 +107,8 @@ pub fn all_loads_ended(
     Ok(())
 }
 
-/// Checks that a collection with these loads can be deleted now. Qdrant stops applying Raft's log until the recoveries
-/// of a deleted collection have ended.
+/// Checks that a half-restored collection can be deleted now, because no peer is still loading a replica. Qdrant stops
+/// applying the Raft log until the snapshot recoveries of a deleted collection have ended.
 ///
 /// # Errors
 /// The peer that is still loading.
@@ -122,7 +123,7 @@ pub fn may_interrupt(reports: &BTreeMap<PeerId, Loads>) -> Result<(), Obstacle> 
     }
 }
 
-/// Checks that a task in Raft term `current` may start a load that was ordered in term `ordered`.
+/// Checks that a task in Raft term `current` may start restoring a replica on an order issued in term `ordered`.
 ///
 /// # Errors
 /// The order comes from a former controller, and the collection may be serving clients by now.

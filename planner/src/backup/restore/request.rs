@@ -102,7 +102,7 @@ impl RestoreRequest {
     }
 }
 
-/// Checks a backup that the request names.
+/// Checks that the backup which a restore request names with `--backup` can be restored.
 ///
 /// # Errors
 /// The backup is missing, unfinished, unreadable, foreign or being deleted, or the running Qdrant cannot open it.
@@ -198,7 +198,8 @@ impl ExistingCollections {
     }
 }
 
-/// Finds `name` in a backup: by its current alias target, or else by what the name resolved to in the backup.
+/// Finds the collection that `name` refers to in a backup: the current target of that alias if the backup has it, or
+/// else the collection that had that name or alias when the backup was taken.
 pub fn meant<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
@@ -211,11 +212,11 @@ pub fn meant<'a>(
     now.or_else(|| manifest.named(&name.0))
 }
 
-/// Qdrant's limit for a name in characters, which is also the limit for a directory name in bytes.
+/// Qdrant's limit for a collection name in characters, which is also the limit for a directory name in bytes.
 const LONGEST_NAME: usize = 255;
 
-/// An unused name, so that no client writes to a partially restored collection: `NAME-BACKUP`, with a number if that is
-/// taken. The name does not grow when a restored collection is restored again.
+/// Picks an unused name, so that no client writes to a partially restored collection: `<name>-<backup id>`, with a
+/// number if that is taken. The name does not grow when a restored collection is restored again.
 fn unused_name(
     name: &CollectionName,
     backup: BackupId,

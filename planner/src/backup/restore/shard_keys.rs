@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use crate::names::ShardId;
 use crate::records::backup::ShardKey;
 
-/// The maximum number of shards in one filler key. At most two such keys exist at a time.
+/// The maximum number of shards in one temporary shard key that uses up shard ids. At most two such keys exist at once.
 pub const FILLER_SHARDS: u32 = 4;
 
-/// One request to Qdrant.
+/// One request to Qdrant in the sequence that recreates a collection's shard keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyStep {
     /// Creates a key from the backup with this many shards.
     Create(ShardKey, u32),
     /// Creates a temporary key that uses up the ids of this many deleted shards. One replica is enough.
     Filler(ShardKey, u32),
-    /// Deletes a filler.
+    /// Deletes a temporary shard key that [`KeyStep::Filler`] created.
     Delete(ShardKey),
 }
 
@@ -59,7 +59,7 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
     Ok(steps)
 }
 
-/// A filler key that does not collide with any of `keys`.
+/// A name for a temporary (filler) shard key that does not collide with any of `keys`.
 fn unlike(keys: &BTreeMap<&ShardKey, Vec<u32>>, number: u32) -> ShardKey {
     let mut name = format!("entrypoint-filler-{number}");
     while keys.contains_key(&ShardKey::Word(name.clone())) {

@@ -52,8 +52,8 @@ impl<'a> Findings<'a> {
         failures.map(|(record, _)| record.at)
     }
 
-    /// The earliest time at which a read with the outcome `failed` overrides the current result, or `None` if the two
-    /// agree.
+    /// The earliest timestamp with which a new read record with the outcome `failed` overrides the file's current
+    /// verification result, or `None` if the two outcomes agree.
     pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
         let present = match (self.standing_failures().max(), failed) {
             (Some(failure), false) => Some(failure),

@@ -23,7 +23,7 @@ use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
-/// Test restores read about this much in each [`VerificationPace::restored_again`].
+/// The approximate number of bytes that test restores may read per [`VerificationPace::restored_again`] interval.
 const RESTORE_BUDGET: u64 = 25 << 30;
 
 /// How often backups are verified.
@@ -33,7 +33,7 @@ pub struct VerificationPace {
     pub between: Duration,
     /// The minimum time between two test restores of a shard.
     pub restored_again: Duration,
-    /// The time after which a backup is read again.
+    /// The time after which a verified backup is read again to check its hashes.
     pub read_again: Duration,
     /// The retry delay for a verification that ended without a result.
     pub tried_again: Duration,
@@ -208,7 +208,7 @@ impl VerifiableBackup {
         Findings::of(&self.verifications, file.index, file.shard).all()
     }
 
-    /// The times at which a file in the repository has failed a read since its last successful one.
+    /// The times of a backup file's failed reads since its last successful one. Empty unless it is in the repository.
     fn read_failures(&self, index: CollectionIndex, shard: ShardId) -> Vec<Utc> {
         let findings = Findings::of(&self.verifications, index, shard);
         let failures = findings.standing_failures();
@@ -220,15 +220,15 @@ impl VerifiableBackup {
         self.read_failures(index, shard).into_iter().max()
     }
 
-    /// Since when data of this backup has been known to be missing or corrupt in the repository.
+    /// The time since which this backup's data has been known to be missing or corrupt in the restic repository.
     pub(super) fn corrupt_since(&self) -> Option<Utc> {
         let files = self.files.iter();
         let failures = files.flat_map(|file| self.read_failures(file.index, file.shard));
         failures.min()
     }
 
-    /// The timestamp for a new record: `now`, or just after the records that it overrides if those are later. They may
-    /// come from a task whose clock is ahead.
+    /// The timestamp for a new verification record: `now`, or just after the records that it overrides if those are
+    /// later. They may come from a task whose clock is ahead.
     pub fn time_for(&self, record: &VerificationRecord, now: Utc) -> Utc {
         if !self.repository || record.level == VerificationLevel::L2 {
             return now;
@@ -382,7 +382,7 @@ fn restore_due(
     best.map(|(_, work)| work)
 }
 
-/// Decides when reads move to another task, which then has to read every chunk again.
+/// Decides when verification reads move to another task, which then has to read every chunk again.
 #[derive(Debug, Default)]
 pub struct ReadFailures {
     /// The peer whose last read ended without a result, and whether the next read should avoid that peer.
@@ -390,13 +390,13 @@ pub struct ReadFailures {
 }
 
 impl ReadFailures {
-    /// Counts a read that had no result.
+    /// Records that a verification read on `peer` ended without a result.
     pub fn failed(&mut self, peer: PeerId, unreachable: bool) {
         let again = self.last.is_some_and(|(last, _)| last == peer);
         self.last = Some((peer, unreachable || again));
     }
 
-    /// The peer that was unreachable or has failed twice in a row.
+    /// The peer that the next verification read should avoid, because it was unreachable or failed twice in a row.
     pub fn avoided(&self) -> Option<PeerId> {
         self.last.and_then(|(peer, moves)| moves.then_some(peer))
     }

@@ -1,13 +1,13 @@
 //! Decides how large a shard may be for a test restore.
 //!
-//! The scratch Qdrant leaves vectors, payloads and immutable indexes on disk. Its remaining memory use (point ids, the
-//! indexes of appendable segments) cannot be derived from the file size, so memory is limited at run time instead of
-//! estimated in advance.
+//! A test restore runs in a temporary (scratch) Qdrant, which leaves vectors, payloads and immutable indexes on disk.
+//! Its remaining memory use (point ids, the indexes of appendable segments) cannot be derived from the file size, so
+//! memory is limited at run time instead of estimated in advance.
 
 /// The disk space, and also the memory, that a scratch Qdrant needs regardless of the shard's size.
 const BASE: u64 = 256 << 20;
-/// Disk usage as a multiple of the file size: the archive, its unpacked contents, and as much again for Qdrant's
-/// writes.
+/// A test restore's disk usage as a multiple of the file size: the archive, its unpacked contents, and as much again
+/// for Qdrant's writes.
 const TIMES_ON_DISK: u64 = 3;
 
 /// The heap that a scratch Qdrant may use: half of the free memory.

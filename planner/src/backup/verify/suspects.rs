@@ -23,19 +23,19 @@ const CORRUPT: &str = "backups cannot be restored because data of the backup rep
 /// The verification records of a backup, identified by the level and time in their file names.
 type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
 
-/// What the leader remembers between two listings of `restic/doubted/`.
+/// Tracks which backups must be verified again when `restic/doubted/`, the list of missing or corrupt packs, changes.
 #[derive(Debug, Default)]
 pub struct Suspects {
     doubted: BTreeSet<String>,
-    /// The packs that have been doubted since before this leader's first listing.
+    /// The packs that were already listed as missing or corrupt in this leader's first listing, and still are.
     inherited: Option<BTreeSet<String>>,
-    /// The records that each backup had when it became suspect; `None` until they can be read.
+    /// The verification records that each backup had when it became suspect; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
 }
 
 impl Suspects {
-    /// Updates the suspects from a listing of the doubted packs, made while no verification is running. `listed` holds
-    /// all backups in the store, and `backups` those that could be read.
+    /// Updates the suspect backups from a listing of the missing or corrupt packs, made while no verification is
+    /// running. `listed` holds all backups in the store, and `backups` those that could be read.
     pub fn observe(
         &mut self,
         doubted: BTreeSet<String>,
@@ -60,7 +60,7 @@ impl Suspects {
         }
     }
 
-    /// The suspects with a file that has not been read since they became suspect.
+    /// The backups that may need a lost pack and have a file that has not been verified since the pack was listed.
     pub fn unread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
         let is_unread = |backup: &&VerifiableBackup| {
             let Some(Some(earlier)) = self.earlier.get(&backup.backup) else {
@@ -75,7 +75,7 @@ impl Suspects {
         in_repository.filter(is_unread).map(|b| b.backup).collect()
     }
 
-    /// The doubted packs whose effect on the backups is known: all of them once every suspect has been read, else none.
+    /// The missing or corrupt packs whose effect is known: all once every suspect backup has been reread, else none.
     pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
         match self.unread(backups).is_empty() {
             true => self.doubted.clone(),

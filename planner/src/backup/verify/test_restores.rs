@@ -19,9 +19,9 @@ const OVERDUE: Duration = Duration::from_secs(DAY);
 /// How long a shard must be too large for every task before the alarm fires. A new task reports no capacity until it
 /// has measured it, and transfers and optimizations use disk space temporarily.
 const OVERSIZED: Duration = Duration::from_secs(3600);
-/// The alarm fires after this many attempts without a result, or this many intervals without a successful one.
+/// A shard's test restore is overdue after this many attempts without a result, or intervals without a success.
 const MISSED: u32 = 3;
-/// The alarm names at most this many shards.
+/// The alarm for overdue test restores names at most this many shards.
 const NAMED: usize = 10;
 
 /// The leader's in-memory test restore history for each shard of the newest backup.

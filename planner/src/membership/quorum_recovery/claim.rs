@@ -19,7 +19,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimMark, ClaimOutcome, DataLabel, HoldMark, NodeState, RecoveryClaim};
 use crate::settings::Settings;
 
-/// Decides for a member whose data label records its own quorum recovery claim.
+/// Decides the next action of a member whose data label records its own quorum recovery claim.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -98,7 +98,8 @@ fn rules(
         ),
         Ok(()) => advance_claim(settings, seen, mark),
         Err(ClaimHindered::Never(why)) => return abandon_claim(memory, seen, mark, why.into()),
-        // A missing peer may have returned. A reset Qdrant must not accept writes while the old majority might.
+        // A missing peer may have returned. Qdrant must not accept writes with a reset Raft state while the old
+        // majority might too.
         Err(ClaimHindered::NotYet(why)) => {
             let reason = Reason::ClaimOvertaken(why.into());
             match mark.begun && matches!(seen.child, Child::Running(_)) {
@@ -122,7 +123,7 @@ fn advance_claim(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> D
     let wait = |reason| Decision::wait(Phase::RecoveringQuorum, reason);
     let running = may_claim::still_running(settings, seen, &mark.claim);
     match &seen.child {
-        // Wait for the other survivors to stop. If the Raft state is already reset, that has happened.
+        // Wait for the other survivors to stop Qdrant. If the Raft state is already reset, they have done so.
         _ if !mark.begun && !running.is_empty() => wait(Reason::SurvivorsRun(running)),
         Child::Running(_) if !mark.begun => act(Action::Kill, Reason::MayClaimRecovery),
         Child::Stopped => act(Action::StartReinit, Reason::MayClaimRecovery),
@@ -159,8 +160,8 @@ fn held_too_long(
     })
 }
 
-/// Abandons the claim, killing a reset Qdrant first. Once the claim is abandoned, the other survivors may resume the
-/// old generation, and both sides would accept writes.
+/// Abandons this task's claim, first killing Qdrant if its Raft state was reset. Once the claim is abandoned, the other
+/// survivors may resume the old generation, and both sides would accept writes.
 fn abandon_claim(
     memory: &mut TaskMemory,
     seen: &Observation,

@@ -66,7 +66,7 @@ pub(crate) fn is_stuck(settings: &Settings, memory: &TaskMemory, seen: &Observat
 }
 
 /// Requests a probe write if the quorum is in doubt. After the loss timeout, a node without collections reports `Stuck`
-/// and yields like an empty one, and a node with data raises the quorum loss alarm.
+/// and no longer blocks a new cluster, and a node with data raises the quorum loss alarm.
 pub(crate) fn report_doubt(
     settings: &Settings,
     memory: &TaskMemory,

@@ -140,7 +140,7 @@ pub(crate) enum ClaimHindered {
     Never(Obstacle),
 }
 
-/// Rechecks R8 for this task's open claim: no missing peer has shown a sign of life, and no other survivor commits.
+/// Rechecks that quorum recovery (R8) may proceed: no missing peer has shown a sign of life, and no survivor commits.
 pub(crate) fn still_allowed(
     settings: &Settings,
     memory: &TaskMemory,
@@ -341,7 +341,7 @@ fn missing_peers_timed_out(settings: &Settings, memory: &TaskMemory) -> Result<(
     }))
 }
 
-/// R5 for tasks with data: abandons a claim whose lease has expired.
+/// Abandons another task's claim whose lease has expired (R5). Used by tasks that hold data.
 pub(crate) fn abandon_expired(
     settings: &Settings,
     memory: &TaskMemory,

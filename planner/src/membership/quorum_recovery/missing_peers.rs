@@ -26,7 +26,7 @@ pub(crate) fn is_quorum_in_doubt(
         })
 }
 
-/// Whether higher-ranked survivors exist and all of them report that they cannot claim.
+/// Whether some survivors rank above this task and all of them report that they cannot claim the next generation.
 pub(crate) fn all_before_us_cannot(settings: &Settings, seen: &Observation) -> bool {
     let Ok(view) = SurvivorView::of(settings, seen) else {
         return false;

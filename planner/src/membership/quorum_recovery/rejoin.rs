@@ -21,7 +21,7 @@ use crate::observed::Observed;
 use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinMark};
 use crate::settings::Settings;
 
-/// Decides for a member of the previous generation: stop Qdrant, then rejoin in turn.
+/// Decides the next action of a survivor still in the previous generation: stop Qdrant, then wait its turn to rejoin.
 pub(crate) fn rejoin(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -42,7 +42,7 @@ pub(crate) fn rejoin(
     decision.state(NodeState::HoldsData)
 }
 
-/// Decides for a disk that is rejoining.
+/// Decides the next action of a survivor that has started to rejoin the new generation with its data.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -74,7 +74,7 @@ pub(crate) fn decide(
             Action::Kill,
             Reason::QdrantStarting,
         ),
-        // The cluster metadata arrives with the Raft snapshot, so seeing the new identity proves that the peer is in.
+        // The cluster metadata arrives with the Raft snapshot, so the new identity proves that the peer has joined.
         Child::Running(Observed::Known(qdrant))
             if qdrant.is_voter
                 && matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity))

@@ -12,9 +12,9 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
 
-/// This task's position in the generation that lost its quorum. It normally comes from the local Qdrant. After a claim
-/// it comes from the data label, because a reset Raft state lists no other peers. While the task waits to rejoin, it
-/// comes from the generation's record.
+/// This task's view of the generation that lost its quorum: its peers, voters and commit index. The view normally comes
+/// from the local Qdrant. After a claim it comes from the data label, because a reset Raft state lists no other peers.
+/// While the task waits to rejoin, it comes from the generation's record.
 pub(crate) struct SurvivorView<'a> {
     pub(crate) generation: &'a GenerationId,
     pub(crate) peer: PeerId,
@@ -213,7 +213,7 @@ impl<'a> SurvivorView<'a> {
         )
     }
 
-    /// The survivors that outrank this one. A survivor that reports no commit index is assumed to.
+    /// The survivors that take priority over this task in claiming, including any that report no commit index.
     pub(crate) fn before_us<'s>(
         &self,
         survivors: &BTreeMap<PeerId, &'s NodeReport>,

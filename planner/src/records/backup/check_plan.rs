@@ -1,4 +1,4 @@
-//! Checks that a backup plan, and the record of one file, are consistent.
+//! Checks that a backup plan and each shard's result record are internally consistent.
 
 use crate::records::backup::check_manifest::{asked, names, shards};
 use crate::records::backup::layout;

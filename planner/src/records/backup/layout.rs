@@ -13,13 +13,13 @@ use crate::time::Utc;
 
 /// The store folder that contains all backups.
 pub const SETS: &str = "sets";
-/// Assigns shards to peers. The controller creates it exclusively, before any other file.
+/// The file name of a backup's plan. The controller creates it exclusively, before any other file.
 pub const PLAN: &str = "plan.json";
-/// Lists the backup's contents. The controller creates it exclusively, after all shards are done.
+/// The file name of a backup's manifest. The controller creates it exclusively, after all shards are done.
 pub const MANIFEST: &str = "manifest.json";
-/// Marks a backup that is being deleted. It takes precedence over all other records.
+/// The name of the file that marks a backup as being deleted. It takes precedence over all other records.
 pub const TOMBSTONE: &str = "tombstone.json";
-/// Marks a backup that must not be deleted.
+/// The name of the file that protects a backup from deletion.
 pub const PIN: &str = "pin.json";
 /// The folder of the per-shard result records.
 const PARTS: &str = "parts";
@@ -49,19 +49,19 @@ pub(crate) fn verification(level: VerificationLevel, at: Utc) -> String {
 /// A file that a backup's folder may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BackupEntry {
-    /// [`PLAN`].
+    /// The backup's plan, [`PLAN`].
     Plan,
-    /// [`MANIFEST`].
+    /// The backup's manifest, [`MANIFEST`].
     Manifest,
-    /// [`TOMBSTONE`].
+    /// The marker of a deletion in progress, [`TOMBSTONE`].
     Tombstone,
-    /// [`PIN`].
+    /// The marker that prevents deletion, [`PIN`].
     Pin,
-    /// See [`payload`].
+    /// A shard snapshot, at the path that [`payload`] builds.
     Payload(CollectionIndex, ShardId, PeerId),
-    /// See [`part`].
+    /// The result record of one shard's upload, at the path that [`part`] builds.
     Part(CollectionIndex, ShardId, PeerId),
-    /// See `verification`.
+    /// The record of a verification with this level and time.
     Proof(VerificationLevel, Utc),
 }
 

@@ -13,11 +13,11 @@ use crate::names::ShardId;
 pub struct Missing {
     /// The missing shard; `None` if the whole collection is missing.
     pub shard: Option<ShardId>,
-    /// Why it is missing.
+    /// Why the shard or collection is missing.
     pub why: MissingReason,
 }
 
-/// Why something is not in a backup.
+/// Why a shard or collection is missing from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingReason {
@@ -33,30 +33,30 @@ pub enum MissingReason {
     NoSource,
     /// The source peer reported no result.
     NotDelivered {
-        /// The source.
+        /// The peer that was to upload the shard.
         peer: PeerId,
     },
     /// The source peer failed to take the snapshot or to read it back.
     Failed {
-        /// The source.
+        /// The peer that was to upload the shard.
         peer: PeerId,
-        /// What went wrong.
+        /// The error message from the peer.
         why: String,
     },
     /// The replica was not Active throughout the backup, so it may be missing writes.
     NotActive {
-        /// The source.
+        /// The peer that held the source replica.
         peer: PeerId,
-        /// Which check found it not Active.
+        /// When the replica was found not to be Active.
         when: CheckedWhen,
-        /// Its state at that check; `None` if the replica no longer existed.
+        /// The replica's state at that time; `None` if it no longer existed.
         state: Option<String>,
     },
     /// The shard's result record does not match the plan.
     Stray {
-        /// The source.
+        /// The peer that wrote the result record.
         peer: PeerId,
-        /// What is wrong with it.
+        /// How the record differs from the plan.
         why: String,
     },
 }
@@ -65,11 +65,11 @@ pub enum MissingReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckedWhen {
-    /// By its own node, just before the snapshot.
+    /// Checked by the source node, just before the snapshot.
     Before,
-    /// By its own node, just after the snapshot.
+    /// Checked by the source node, just after the snapshot.
     After,
-    /// By the controller, at the end of the backup.
+    /// Checked by the controller, at the end of the backup.
     AtTheEnd,
 }
 

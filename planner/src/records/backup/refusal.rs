@@ -48,10 +48,10 @@ pub enum RecordFault {
     /// A field is missing, unknown, malformed or of the wrong type.
     #[display("the record does not match its format: {_0}")]
     Shape(String),
-    /// The record names another backup than its folder does.
+    /// The backup id in the record differs from the name of its folder.
     #[display("the record belongs to backup {_0}")]
     OtherBackup(BackupId),
-    /// The record's contents imply another path.
+    /// The record is not stored at the path that its contents imply. Holds the correct path.
     #[display("the record belongs at {_0}")]
     OtherPlace(String),
     /// The list of collections is empty.

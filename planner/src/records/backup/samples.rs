@@ -21,10 +21,10 @@ pub struct Samples {
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum SampleId {
-    /// A number.
+    /// A numeric point id.
     #[display("{_0}")]
     Number(u64),
-    /// A UUID.
+    /// A point id that is a UUID.
     #[display("{_0}")]
     Uuid(String),
 }

@@ -35,8 +35,8 @@ pub(crate) fn has_replacement_on(
     holders.any(|member| member.liveness == Liveness::Alive && holds(member))
 }
 
-/// The other Active replicas that can replace the one on `without`. A replica that is missing data only qualifies
-/// if the one on `without` is missing data too.
+/// The peers with an Active replica that can replace the one on peer `without`. A replica that is missing data only
+/// qualifies if the one on `without` is missing data too.
 pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
     let is_incomplete = |replica: &Replica| replica.missing_data.is_some();
     let itself = shard.replicas.get(&without).is_some_and(is_incomplete);

@@ -171,7 +171,7 @@ fn may_drop_extra(
     if !replica_set.replicas.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
-    // Check the marks too: a replica stays marked for missed writes even after later writes hide the gap.
+    // Check `missing_data` too: a replica stays marked for missed writes even after later writes hide the gap.
     if !extra.agree(replica_set)
         || replica_set
             .replicas
@@ -357,8 +357,9 @@ fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
     })
 }
 
-/// The peer must not take part in a transfer of another shard either: an unpatched Qdrant that replays
-/// the drop later aborts that transfer, and then lists other replica states than the rest.
+/// Checks that no transfer blocks dropping this replica: none of the shard, and none of the collection that involves
+/// `peer`. An unpatched Qdrant that replays the drop later aborts such a transfer, and then lists different replica
+/// states than the other nodes.
 fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
     let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
     let transfer = collection.transfers.iter().find(affected);

@@ -142,7 +142,7 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
         }
         DrainReason::Blocked => {
             // If the only evidence is rejected protection requests, the desired count may be lower than it appears,
-            // so no replica may be sacrificed.
+            // so enough tasks must remain for all replicas.
             let fewer = usize::from(view.service.at_capacity);
             let replicas = largest_factor(view).saturating_sub(fewer);
             others >= replicas.max(MIN_REMAINING_TASKS)

@@ -64,7 +64,7 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
         peers.find(|(_, peer)| asks_for_quarantine(peer) && peer.task.as_ref() == Some(task));
     let (peer, _) = found.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
     no_conflicting_operation(view, *peer)?;
-    // One quarantine at a time: an unreachable or dead peer may be the previous one, so it must leave Raft first.
+    // One quarantine at a time: an unreachable or dead peer may have quarantined its data, and must leave Raft first.
     let away =
         |liveness: &Liveness| matches!(liveness, Liveness::Dead { .. } | Liveness::Unsure { .. });
     let mut others = view.peers.iter().filter(|(other, _)| *other != peer);
@@ -155,7 +155,7 @@ fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     }
     let mut peers = view.peers.values();
     let old = peers.any(|peer| service.is_outdated(&peer.details) == Some(true));
-    // Without task protection, readiness alone paces ECS.
+    // If no task uses task protection, only readiness limits how fast ECS replaces tasks.
     let protects = view.peers.values().any(Peer::is_protected);
     let safe = peer.is_protected()
         && service

@@ -90,7 +90,7 @@ pub enum Refusal {
     NotWhole(ShardRef),
     /// The move would worsen the spread across zones; `None` if a zone is unknown.
     Crowds(Option<Zone>),
-    /// Both peers of the transfer are alive and it is making progress.
+    /// The transfer needs no abort or restart: both peers are alive and it is making progress.
     Healthy,
     /// The replication factor is already at least the requested one.
     FactorReached,
@@ -104,9 +104,9 @@ pub enum Refusal {
     NoReason,
     /// The replica's current peer has ECS task protection, and no possible target does.
     Unprotected,
-    /// That permission is not currently granted.
+    /// The permission to revoke is not currently granted.
     NotGranted,
-    /// The task is not waiting for that permission.
+    /// The task is not waiting for the permission to be granted.
     NotWaiting(TaskId),
     /// This peer is unreachable but still in Raft, and may be the last one that quarantined its data.
     StillListed(PeerId),

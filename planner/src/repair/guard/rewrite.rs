@@ -30,7 +30,7 @@ pub fn may_rewrite(
     let intact = |(peer, replica): (&PeerId, &Replica)| {
         replica.is_active()
             && replica.missing_data != Some(MissingData::Writes)
-            // A drain waits for the mark to clear, so the rewrite must not wait for the drain.
+            // Allow draining peers: a drain waits until no replica is marked incomplete, so waiting would deadlock.
             && view.alive(*peer)
             && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };

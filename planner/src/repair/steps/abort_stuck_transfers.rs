@@ -6,7 +6,8 @@ use crate::repair::cluster_view::Peer;
 use crate::repair::guard::{away, should_abort};
 use crate::repair::plan_builder::PlanBuilder;
 
-/// Qdrant aborts a transfer to a dead target after a few retries, but never one from a dead source (docs/qdrant.md).
+/// Aborts transfers that are stalled or whose source or target is gone. Qdrant aborts a transfer to a dead target after
+/// a few retries, but never one from a dead source (docs/qdrant.md).
 pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let mut chosen = false;

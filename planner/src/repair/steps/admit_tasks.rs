@@ -12,7 +12,7 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::first_under_replicated;
 use crate::repair::waiting::Waiting;
 
-/// Clears the outstanding permission once it is no longer needed.
+/// Clears a task's permission to join, serve or quarantine its data once it is used, obsolete or expired.
 pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     if let Some(why) = &view.service.orders_unread {

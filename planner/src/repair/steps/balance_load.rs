@@ -17,7 +17,7 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
 use crate::repair::waiting::Waiting;
 
-/// Does nothing while any collection is unreadable, because the counts would be wrong.
+/// Plans one rebalancing move. Does nothing while any collection is unreadable, because the counts would be wrong.
 pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
     if builder.view.unknown().is_some() || builder.drain_pending() {
         return false;

@@ -10,7 +10,7 @@ use crate::repair::shard_health::{ShardHealth, crowd};
 use crate::repair::steps::spread_over_zones::crowded_first;
 use crate::repair::waiting::Waiting;
 
-/// The upper limit for the required period of stability.
+/// The longest that the cluster has to be stable before an extra replica is dropped.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Drops one replica from the zone with the most, or else from the most loaded peer. The cluster must first be stable

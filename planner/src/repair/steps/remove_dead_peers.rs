@@ -79,8 +79,8 @@ fn is_last(builder: &PlanBuilder<'_>, shard: &ShardRef) -> bool {
     !replica_set.is_some_and(|replica_set| has_healthy_replica(builder.view, replica_set))
 }
 
-/// A peer with last replicas is kept only while it may come back. After that the loss is recorded and the peer is
-/// removed; otherwise dead voters would accumulate until the quorum is lost.
+/// Handles a dead peer with the last replica of some shards. It is kept only while it may come back. Then the loss is
+/// recorded and the peer is removed; otherwise dead voters would accumulate until the quorum is lost.
 fn handle_last_replicas(
     builder: &mut PlanBuilder<'_>,
     peer: PeerId,

@@ -20,10 +20,10 @@ use crate::records::NodeReport;
 use crate::settings::Settings;
 use crate::shutdown::hand_over::{is_out_of_cluster, other_members, short_wait};
 
-/// The backup proceeds without an unreachable peer after this many short waits, since that peer may have had a shorter
-/// stop timeout. A member that keeps serving for as long is assumed not to be stopping.
+/// The final backup proceeds without an unreachable peer after this many `short_wait` periods, since that peer may have
+/// had a shorter stop timeout. A member that keeps serving for as long is assumed not to be stopping.
 const GRACE_WAITS: u32 = 2;
-/// Replaces `GRACE_WAITS` while a probe is inconclusive, because the missing peer may be at that address.
+/// The longer wait for an unreachable peer while a probe is inconclusive, because the peer may be at that address.
 const GRACE_WAITS_IN_DOUBT: u32 = 4;
 
 /// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
@@ -33,24 +33,23 @@ pub struct SharedShutdown {
     serving: BTreeMap<PeerId, Duration>,
 }
 
-/// A node that is closed to clients.
+/// A stopping node whose Qdrant no longer accepts client requests, but is still open to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClosedNode {
     /// The node's task.
     pub task: TaskId,
     /// The node's peer URI.
     pub uri: String,
-    /// How long the node has been closed, by its own clock.
+    /// How long the node has been closed to clients, by its own clock.
     pub since: Duration,
     /// Whether the node supports the restic repository.
     pub repository: bool,
-    /// Its Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005).
+    /// Whether the node's Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005).
     pub write_fence: bool,
 }
 
-/// For how long each node has been closed, by which the sources of the final backup are ranked. Empty where that does
-/// not matter: if every node has the write fence, every Active replica has every acknowledged write, and each shard
-/// can keep its usual source.
+/// How long each node has been closed to clients, which ranks the sources of the final backup. Empty if every node has
+/// the write fence: every Active replica then has every acknowledged write, so each shard can keep its usual source.
 pub fn closed_for(nodes: &BTreeMap<PeerId, ClosedNode>) -> BTreeMap<PeerId, Duration> {
     let matters = nodes.values().any(|node| !node.write_fence);
     let ranked = nodes.iter().filter(|_| matters);
@@ -73,9 +72,9 @@ pub enum SharedBackupDecision {
     Make(Participants),
     /// A precondition is not met yet.
     Wait(SharedBackupWaits),
-    /// This peer's hand-over has completed after all, so the cluster no longer needs its data.
+    /// This peer has been removed from the cluster after all, so the cluster no longer needs its data.
     Out,
-    /// This member keeps serving clients, so the cluster is not shutting down and needs no final backup.
+    /// The given member keeps serving clients, so the cluster is not shutting down and needs no final backup.
     GoesOn(PeerId),
     /// The only other peer is dead, so there is no quorum. This peer, whose id is given, backs up what it can alone.
     Left(PeerId),
@@ -90,10 +89,10 @@ pub enum SharedBackupWaits {
     /// This node is not the leader, and only the leader makes the backup.
     #[display("the local Qdrant is not the leader")]
     NotOurs,
-    /// This peer is not yet closed to clients.
+    /// Clients may still be able to write to the given peer.
     #[display("clients may still reach peer {_0}")]
     Open(PeerId),
-    /// This peer is not responding yet.
+    /// The given peer is not responding yet.
     #[display("peer {_0} is not responding")]
     Silent(PeerId),
 }
@@ -144,7 +143,7 @@ impl SharedShutdown {
         let mut others_open = others
             .iter()
             .filter(|(_, report)| report.details.shut.is_none() && !is_new(report));
-        // Check this before leadership: it applies whichever node makes the backup.
+        // Wait for peers that are open to clients before checking leadership: it applies whichever node leads.
         if let Some((peer, _)) = others_open.next() {
             return SharedBackupDecision::Wait(SharedBackupWaits::Open(*peer));
         }
