@@ -104,10 +104,10 @@ pub(crate) struct Args {
     pub runs: u16,
 }
 
-/// One binary has three roles, so that a fresh clone needs nothing else: the test runner, the guard of its child
-/// processes, and the stand-in Qdrant.
+/// Runs this binary in one of three roles, so that a fresh clone needs nothing else: the test runner, the wrapper that
+/// makes a child process die with the runner, or the stand-in Qdrant.
 ///
-/// It is neither async nor generic, so that the binary does not compile the scenarios a second time.
+/// This function is neither async nor generic, so that the binary does not compile the scenarios a second time.
 pub fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
     let called = args
@@ -253,7 +253,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     })
 }
 
-/// Maps the names of the first release to the current ones.
+/// Maps the scenario and benchmark names of the first release to the current ones.
 fn todays_name(name: &str) -> String {
     let parts = name.split('/').map(|part| match part {
         "corrupt-set" => "corrupt-backup".to_owned(),
@@ -267,7 +267,7 @@ fn todays_name(name: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// `NAME=VALUE`.
+/// Parses a `NAME=VALUE` argument.
 fn parameter(text: &str) -> Result<(String, String)> {
     let pair = text.split_once('=').context("write NAME=VALUE")?;
     Ok((pair.0.to_owned(), pair.1.to_owned()))

@@ -13,7 +13,8 @@ use crate::world::API_KEY;
 
 /// Request timeout, longer than any operation here should take.
 const LIMIT: Duration = Duration::from_secs(600);
-/// Below Qdrant's five-second keep-alive, so that it never closes a connection while a request is in flight.
+/// How long idle connections are pooled: less than Qdrant's five-second keep-alive, so that Qdrant never closes a
+/// connection while a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 /// Approximate size in bytes of one bulk upsert request.
 const REQUEST: usize = 1 << 20;

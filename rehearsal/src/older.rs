@@ -29,7 +29,7 @@ pub(crate) fn missing(qdrant: &Qdrant) -> Option<String> {
     (!qdrant.standin && !named).then(none)
 }
 
-/// The entrypoint of a released version.
+/// The path of a released entrypoint binary, from `ENTRYPOINT_BIN_OLD`.
 ///
 /// # Errors
 /// When the variable is unset or the file does not exist.
@@ -44,7 +44,7 @@ pub(crate) fn entrypoint() -> Result<PathBuf> {
 /// The released image: its entrypoint and, if configured and a real Qdrant is under test, the older Qdrant.
 ///
 /// # Errors
-/// When either cannot be found.
+/// When either binary cannot be found.
 pub(crate) fn image(qdrant: &Qdrant, folder: &Path) -> Result<Change> {
     let mut image = Change {
         program: Some(entrypoint()?),
@@ -67,7 +67,7 @@ fn named(folder: &Path) -> Result<Qdrant> {
 /// Returns a Qdrant older than `qdrant`. For the stand-in, creates a symlink in `folder`.
 ///
 /// # Errors
-/// When it cannot be found, or is not older.
+/// When the older Qdrant cannot be found, or its version is not actually older.
 pub(crate) fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
     let older = match qdrant.standin {
         true => pretended(folder)?,

@@ -15,7 +15,7 @@ use crate::verdict::{Failure, visible};
 use crate::world::balancer::Balancer;
 use crate::world::{Plan, World};
 
-/// Maximum attempts for a case whose fault missed its timing window.
+/// Maximum attempts for a case, which is retried when its fault was not injected within the intended timing window.
 const TRIES: usize = 5;
 
 /// How a case ended.
@@ -24,7 +24,7 @@ const TRIES: usize = 5;
 pub(crate) enum Outcome {
     /// No invariant was violated.
     Pass,
-    /// The violated invariants.
+    /// The case failed, with these invariant violations.
     Fail(Vec<Failure>),
     /// The case cannot run on this machine or at this cluster size.
     Skipped(String),
@@ -37,7 +37,7 @@ pub(crate) struct CaseReport {
     pub name: String,
     /// What the scenario tests.
     pub about: String,
-    /// Which repetition, from 1.
+    /// Which repetition of the case this is, counting from 1.
     pub repetition: usize,
     /// Cluster size.
     pub size: usize,
@@ -105,7 +105,7 @@ fn chosen<'s>(
     cases
 }
 
-/// One line about one case.
+/// Formats the result of a case as one line.
 pub(crate) fn summary(report: &CaseReport) -> String {
     let result = match &report.outcome {
         Outcome::Pass => "pass".to_owned(),

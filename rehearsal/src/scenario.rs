@@ -14,16 +14,16 @@ use crate::world::World;
 /// A failure scenario with one or more cases, each of which starts from an empty environment.
 #[derive(Debug)]
 pub(crate) struct Scenario {
-    /// Its name on the command line.
+    /// The scenario's name on the command line.
     pub name: &'static str,
-    /// What it tests, in one line.
+    /// What the scenario tests, in one line.
     pub about: &'static str,
     /// Most scenarios have a single, unnamed case.
     pub cases: &'static [Case],
 }
 
 pub(crate) struct Case {
-    /// Empty for an unnamed case.
+    /// The part after the slash in `scenario/case`; empty for an unnamed case.
     pub name: &'static str,
     /// Adjusts the default setup.
     pub setup: fn(&mut Setup),
@@ -68,13 +68,13 @@ pub(crate) struct Setup {
     pub standin: bool,
     /// External programs that must be on `PATH`.
     pub programs: &'static [&'static str],
-    /// Whether it needs a second, older Qdrant.
+    /// Whether the case needs a second, older Qdrant.
     pub older: bool,
-    /// Whether it needs an entrypoint of a released version.
+    /// Whether the case needs the entrypoint of a released version.
     pub released: bool,
     /// Whether the case tests repair: replicas are monitored and the controller's timeouts are shortened.
     pub repairs: bool,
-    /// Whether waits continue after a violation, so that the scenario can report all violations at the end.
+    /// Whether the scenario keeps running after an invariant violation, so that it can report all of them at the end.
     pub collects_violations: bool,
     /// How ECS runs the service.
     pub policy: Policy,
@@ -103,7 +103,7 @@ const POLICY: Policy = Policy {
 };
 
 impl Setup {
-    /// Uses the first release's archive format, in which each backup has its own files to corrupt or inspect.
+    /// Selects the first release's backup format, in which each backup has its own files to corrupt or inspect.
     pub(crate) fn archives(&mut self) {
         self.env
             .push(("ENTRYPOINT_BACKUP_FORMAT", "archives".to_owned()));

@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::lock;
 
-/// The kinds of events; each has its own colour and mark.
+/// The kinds of timeline event; each is printed with its own colour and symbol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     /// The scenario announces its next step.
     Step,
-    /// The scheduler started, replaced or scaled something.
+    /// The simulated ECS scheduler launched or stopped a task, or the service changed.
     Ecs,
     /// A fault was injected.
     Fault,
@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     Phase,
     /// A generation, a leader or a membership changed.
     Cluster,
-    /// A task wrote a warning or an error.
+    /// A task logged a warning or an error.
     Log,
     /// An invariant was violated.
     Violation,
@@ -33,7 +33,7 @@ pub(crate) struct Event {
     /// Seconds since the start of the run.
     pub at: f64,
     pub kind: Kind,
-    /// Tasks that it concerns, by number.
+    /// The numbers of the tasks that the event concerns.
     pub tasks: Vec<usize>,
     pub text: String,
 }
@@ -59,12 +59,12 @@ impl Timeline {
         }
     }
 
-    /// Seconds since the start.
+    /// Seconds since the start of the run.
     pub(crate) fn now(&self) -> f64 {
         self.start.elapsed().as_secs_f64()
     }
 
-    /// The given moment in seconds since the start; 0 for anything earlier.
+    /// Converts an instant to seconds since the start of the run; 0 if it is earlier.
     pub(crate) fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.start).as_secs_f64()
     }

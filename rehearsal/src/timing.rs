@@ -43,15 +43,15 @@ pub(crate) const PRODUCTION: &[(&str, &str)] = &[
     ("ENTRYPOINT_PROBE_TIMEOUT", "1s"),
 ];
 
-/// `ENTRYPOINT_CLAIM_TIMEOUT` above.
+/// The value of `ENTRYPOINT_CLAIM_TIMEOUT` in [`ENTRYPOINT`].
 pub(crate) const CLAIM: Duration = Duration::from_secs(2);
-/// `ENTRYPOINT_LOSS_TIMEOUT` above.
+/// The value of `ENTRYPOINT_LOSS_TIMEOUT` in [`ENTRYPOINT`].
 pub(crate) const LOSS: Duration = Duration::from_secs(6);
-/// `ENTRYPOINT_STOP_TIMEOUT` above: from SIGTERM to the scheduler's SIGKILL.
+/// The time from SIGTERM to the scheduler's SIGKILL; equals `ENTRYPOINT_STOP_TIMEOUT` in [`ENTRYPOINT`].
 pub(crate) const STOP: Duration = Duration::from_secs(10);
-/// From the end of a task to the start of its replacement (ECS: some tens of seconds).
+/// The delay from a task's exit to the launch of its replacement (tens of seconds on real ECS).
 pub(crate) const REPLACE: Duration = Duration::from_millis(300);
-/// From a task's removal from the load balancer to its SIGTERM (deregistration delay: 15 to 30 s).
+/// The delay from a task's removal from the load balancer to its SIGTERM (15 to 30 s in production).
 pub(crate) const DRAIN: Duration = Duration::from_millis(300);
 /// Interval of load balancer and container health checks (AWS minimum: 5 s).
 pub(crate) const CHECK: Duration = Duration::from_millis(250);
@@ -74,13 +74,13 @@ pub(crate) const ASK: Duration = Duration::from_millis(500);
 pub(crate) const REST: Duration = Duration::from_secs(45);
 /// How long the cluster must stay unchanged to count as stable.
 pub(crate) const STILL: Duration = Duration::from_millis(500);
-/// How long a scenario watches that something does *not* happen.
+/// How long a scenario waits to confirm that something does *not* happen.
 pub(crate) const WATCH: Duration = Duration::from_secs(6);
 /// How long a child process may outlive its parent.
 pub(crate) const ORPHAN: Duration = Duration::from_secs(2);
-/// How long a resumed task must respond before it receives traffic again.
+/// How long a task must have been running again after a pause before it receives traffic.
 pub(crate) const PROVEN: Duration = Duration::from_secs(3);
-/// `ENTRYPOINT_DEAD_TIMEOUT` above.
+/// The value of `ENTRYPOINT_DEAD_TIMEOUT` in [`REPAIR`].
 pub(crate) const DEAD: Duration = Duration::from_secs(3);
 /// How long repair may take after the last fault: failure detection, the replacement task, an election, and a transfer
 /// that waits ten seconds for a dead address (docs/qdrant.md). Shorter than the controller's one-minute timeout for a

@@ -20,7 +20,7 @@ pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Qdrant {
     pub program: PathBuf,
-    /// Whether it is the stand-in of this crate.
+    /// Whether this is the stand-in rather than a real Qdrant.
     pub standin: bool,
     /// Display name: its `--version` output, or `stand-in`.
     pub label: String,
@@ -66,7 +66,7 @@ impl Qdrant {
         })
     }
 
-    /// Whether its `--version` output lists this patch.
+    /// Whether this Qdrant's `--version` output lists the named patch.
     pub(crate) fn has_patch(&self, name: &str) -> bool {
         let build = Build::parse(&self.label);
         build.is_ok_and(|build| build.patches.contains(name))
@@ -94,7 +94,7 @@ impl Qdrant {
 /// release profile if `release` is set or this is a release build. Otherwise uses the binary in the target directory.
 ///
 /// # Errors
-/// When it cannot be built or found.
+/// When the entrypoint cannot be built or found.
 pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf> {
     if let Some(path) = asked {
         return path
@@ -109,7 +109,7 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
         .context("locate the target directory")?;
     let profile = if release { "release" } else { "debug" };
     let built = target.join(profile).join("entrypoint");
-    // Both are set by `cargo run`, and only there.
+    // These two variables are set only when running under `cargo run`.
     if let (Some(cargo), Some(crate_folder)) = (
         std::env::var_os("CARGO"),
         std::env::var_os("CARGO_MANIFEST_DIR"),

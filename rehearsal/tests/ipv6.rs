@@ -20,7 +20,8 @@ use serde_json::Value;
 const TEST: &str = "three_tasks_are_one_cluster_where_there_is_only_ipv6";
 /// Set when this process is already running inside the namespace.
 const INSIDE: &str = "IPV6_TEST_INSIDE";
-/// Without `nodad`, duplicate address detection briefly prevents binding a new address.
+/// Shell commands that set up the IPv6-only network. Without `nodad`, duplicate address detection briefly prevents
+/// binding a new address.
 const NETWORK: &str = "ip link set lo up; ip address delete 127.0.0.1/8 dev lo; \
     for n in 1 2 3 53; do ip address add fd00:77::$n/64 dev lo nodad; done";
 const NAME: &str = "qdrant.test";
@@ -55,7 +56,7 @@ struct Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
-        // It may already have exited. Its Qdrant dies with it.
+        // The entrypoint may already have exited. Its Qdrant dies with it.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

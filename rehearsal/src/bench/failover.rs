@@ -12,14 +12,14 @@ use crate::report::figures::Spread;
 use crate::world::Plan;
 
 const NODES: usize = 3;
-/// The entrypoint's default, which decides how long an election takes.
+/// The entrypoint's default Raft tick period, which determines how long an election takes.
 const TICK_MS: u64 = 50;
 const WEIGHT: Weight = Weight {
     dimensions: 64,
     payload: 0,
 };
 
-/// Prints the seconds for each kind of failure, with a new cluster for each run.
+/// Prints the write latency in seconds for each kind of failure. Each run uses a new cluster.
 ///
 /// # Errors
 /// When a write fails.
@@ -40,7 +40,7 @@ pub(crate) async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
 }
 
 async fn measure(plan: &Plan, leads: bool, signal: Signal) -> Result<f64> {
-    // The first replica is on the highest peer id, and the node that bootstraps leads.
+    // The first replica is on the highest peer id, and the node that bootstraps becomes the Raft leader.
     let (peer_ids, first) = match leads {
         true => ([3, 2, 1], 0),
         false => ([1, 2, 3], 2),

@@ -15,7 +15,7 @@ use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{Plan, World};
 
-/// How long the idle entrypoint is measured.
+/// How long the resource use of an idle entrypoint is measured.
 const IDLE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Serialize)]
@@ -129,7 +129,7 @@ async fn formation(plan: &Plan, tasks: usize) -> Result<Figures> {
     Ok(figures)
 }
 
-/// Each task's resource use in an idle cluster with production timeouts.
+/// The highest resident memory and CPU use of any entrypoint in an idle cluster with production timeouts.
 async fn idle(plan: &Plan, tasks: usize) -> Result<Idle> {
     let mut setup = Setup::new(tasks);
     setup.env = timing::PRODUCTION
@@ -160,7 +160,7 @@ async fn idle(plan: &Plan, tasks: usize) -> Result<Idle> {
     Ok((resident, core))
 }
 
-/// Time from starting an entrypoint with existing data until its child process appears.
+/// Milliseconds from restarting an entrypoint on existing data until its Qdrant process appears.
 async fn start_to_child(plan: &Plan, times: usize) -> Result<Vec<f64>> {
     let world = World::build(plan, Setup::new(1)).await?;
     world.ecs.scale(1);

@@ -52,7 +52,7 @@ pub(crate) async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The idle request rate and resource use of the controller's task, and the cost of monitoring it.
+/// Prints the idle request rate and resource use of the controller's task, and the cost of scrapes and canary runs.
 async fn costs_at_rest(leader: &Task) -> Result<()> {
     const COUNTED: Duration = Duration::from_secs(30);
     let pid = leader

@@ -27,7 +27,7 @@ struct Workload {
     clients: usize,
     /// Points per request.
     batch: u64,
-    /// Requests of each client before the ordering changes.
+    /// Requests that each client sends before the benchmark switches to the other write ordering.
     requests: usize,
     /// How many times each ordering is measured per run.
     turns: usize,
@@ -70,7 +70,7 @@ struct Cluster {
     next_id: AtomicU64,
 }
 
-/// Prints the medians of all runs.
+/// Prints each workload's latency or throughput under both write orderings, as medians over all runs.
 ///
 /// # Errors
 /// When a write fails.
@@ -88,7 +88,7 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitC
             .create(&first, "c", WEIGHT, SHARDS, REPLICAS.min(tasks))
             .await?;
         for query in QUERIES {
-            // Opens the connections between the nodes.
+            // An unmeasured warm-up, which opens the connections between the nodes.
             cluster
                 .turn(workload, query, &mut Measured::default())
                 .await?;
@@ -116,7 +116,8 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitC
 }
 
 impl Cluster {
-    /// Alternates the orderings, and which goes first, so that other load and growth affect both alike.
+    /// Alternates the two write orderings, and which goes first, so that background load and data growth affect both
+    /// equally.
     async fn run(&self, workload: &Workload) -> Result<[Measured; 2]> {
         let mut measured = [Measured::default(), Measured::default()];
         for turn in 0..workload.turns {

@@ -54,7 +54,7 @@ impl Drop for Bench<'_> {
     }
 }
 
-/// Forms a cluster of `size` bare Qdrants, kills one that is not the first and adds another.
+/// Times the formation of a cluster of `size` Qdrants without entrypoints, and the replacement of its last node.
 ///
 /// # Errors
 /// When a Qdrant exits or a step takes longer than a minute.
@@ -201,7 +201,7 @@ impl<'a> Bench<'a> {
             .collect()
     }
 
-    /// The Raft state of node `at`.
+    /// The Raft state of the node at index `at`.
     pub(super) async fn raft(&self, at: usize) -> Option<crate::observe::sample::Raft> {
         let node = self.nodes.get(at)?;
         ask::raft(&self.client, &node.address.to_string(), API_KEY).await
@@ -212,7 +212,7 @@ impl<'a> Bench<'a> {
         raft.is_some_and(|raft| raft.leader == Some(raft.peer_id) && raft.commit >= 2)
     }
 
-    /// Whether node `at` reports itself as a voter.
+    /// Whether the node at index `at` reports itself as a voter.
     pub(super) async fn votes(&self, at: usize) -> bool {
         self.raft(at).await.is_some_and(|raft| raft.is_voter)
     }

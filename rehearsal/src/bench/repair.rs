@@ -44,7 +44,7 @@ struct Measurements {
     leader: Row,
 }
 
-/// Results for one kind of victim, in seconds from the kill. Only the last field excludes the dead timeout.
+/// Results for a killed follower or leader, in seconds from the kill. Only the last field excludes the dead timeout.
 #[derive(Debug, Serialize)]
 struct Row {
     dead_out_s: Pair,
@@ -53,7 +53,7 @@ struct Row {
     healed_without_grace_s: Pair,
 }
 
-/// Seconds from the kill of one node.
+/// Seconds from the kill of a node until its peer is removed, its replacement has joined and the replicas are restored.
 #[derive(Debug, Clone, Copy)]
 struct Times {
     out: f64,
@@ -62,7 +62,7 @@ struct Times {
 }
 
 impl Times {
-    /// The time until all steps are complete.
+    /// The time until all three repair steps are complete.
     fn all(&self) -> f64 {
         self.out.max(self.joined).max(self.copies)
     }

@@ -1,5 +1,5 @@
 //! `bench-verification`: search latency while replicas are compared continuously, against the same cluster with the
-//! controller paused, which stops the comparison. The two kinds of window alternate.
+//! controller paused, which stops the comparison. Measurement windows alternate between the two.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -23,10 +23,11 @@ const TASKS: usize = 3;
 const SEARCHES: u32 = 2000;
 /// Searches are open-loop: they start at this interval, and latency counts from the scheduled start.
 const SPACING: Duration = Duration::from_millis(10);
-/// Unmeasured searches before each window, while the pause takes effect or the throttle uses up its burst.
+/// Unmeasured searches before each measurement window, while the controller's pause takes effect or the comparison's
+/// rate limiter uses up its burst.
 const WARM_UP: u32 = 500;
 
-/// Prints p50 and p99 of each window, and the median ratios.
+/// Prints the p50 and p99 search latency of each run with and without replica comparison, and the median ratios.
 ///
 /// # Errors
 /// When a request fails, or the comparison does not start and stop as expected.
@@ -90,7 +91,7 @@ async fn measure(world: &World, runs: usize, amount: Amount) -> Result<()> {
     for run in 1..=runs {
         let mut windows = [(true, Vec::new()), (false, Vec::new())];
         let mut rate = 0.0;
-        // Each kind goes first in every other run.
+        // Alternate whether the paused or the unpaused window is measured first.
         windows.rotate_left(run % 2);
         for (paused, latencies) in &mut windows {
             ask::pause(&leader, *paused).await?;

@@ -1,28 +1,28 @@
-//! The settings and counters of a DNS view.
+//! The settings and counters of a DNS view: one simulated resolver with its own behaviour and caches.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How a view responds to queries.
+/// How a simulated DNS resolver responds to queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Answers with the registered records.
     Normal,
-    /// Keeps answering with the records that were visible when this mode was set.
+    /// Keeps answering with the DNS records that were visible when this mode was set.
     Stale,
     /// NOERROR without any record.
     Empty,
-    /// NXDOMAIN.
+    /// Answers every query with NXDOMAIN.
     NxDomain,
-    /// SERVFAIL.
+    /// Answers every query with SERVFAIL.
     ServFail,
-    /// REFUSED.
+    /// Answers every query with REFUSED.
     Refused,
     /// Drops the query.
     Silent,
 }
 
-/// The response for a service with no visible registration.
+/// The DNS response for a service with no visible registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unregistered {
     /// The name does not exist.
@@ -34,16 +34,16 @@ pub enum Unregistered {
 /// Which clients share a cached answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Every client address has its own.
+    /// Each client address has its own DNS cache.
     Client,
-    /// All clients of the view.
+    /// All clients of a resolver share one DNS cache.
     View,
 }
 
-/// The behaviour of a view; every field may be changed at any moment.
+/// The behaviour of one simulated DNS resolver (a view). Every field may be changed at any time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Behaviour {
-    /// How it responds to queries.
+    /// How the resolver responds to queries.
     pub mode: Mode,
     /// Maximum records per answer (8 in Cloud Map). Larger sets are sampled at random for each query.
     pub max_answers: usize,
@@ -51,9 +51,9 @@ pub struct Behaviour {
     pub ttl: Duration,
     /// The negative TTL written into the SOA record, in whole seconds. It does not control caching here.
     pub negative_ttl: Duration,
-    /// How long a registration stays invisible.
+    /// How long after its registration a task appears in DNS answers.
     pub appear_after: Duration,
-    /// How long a deregistered task stays visible.
+    /// How long a deregistered task remains in DNS answers.
     pub vanish_after: Duration,
     /// How long an answer with records is cached.
     pub positive_cache: Option<Duration>,

@@ -37,15 +37,15 @@ pub enum RegistryError {
     /// The service name is not a valid DNS name.
     #[error("`{name}` is not a valid DNS name for a service: {why}")]
     Service {
-        /// The name given.
+        /// The rejected service name.
         name: String,
-        /// Why it is invalid.
+        /// Why the name is invalid.
         why: String,
     },
     /// The task id is not a valid DNS label, so `<task>.<service>` cannot exist.
     #[error("task id `{task}` is not a valid DNS label: use 1 to 63 letters, digits or `-`")]
     Task {
-        /// The id given.
+        /// The rejected task id.
         task: String,
     },
 }

@@ -73,18 +73,18 @@ impl Registry {
         self.zone().registered()
     }
 
-    /// Changes the behaviour of all existing and future views. The closure runs once per view and must not call this
-    /// registry.
+    /// Changes the behaviour of all existing and future DNS views (resolvers). The closure runs once per view and must
+    /// not call this registry.
     pub fn change(&self, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change(self.now(), &mut change);
     }
 
-    /// Changes the behaviour of one view, even if it has no server yet.
+    /// Changes the behaviour of one DNS view (resolver), even if it has no server yet.
     pub fn change_view(&self, view: &str, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change_view(view, self.now(), &mut change);
     }
 
-    /// The behaviour of a view.
+    /// The current behaviour of the named DNS view (resolver).
     pub fn behaviour(&self, view: &str) -> Behaviour {
         self.zone().behaviour(view).clone()
     }
@@ -94,12 +94,12 @@ impl Registry {
         self.zone().clear_caches();
     }
 
-    /// Query and answer counts, summed over all views.
+    /// DNS query and answer counts, summed over all resolvers.
     pub fn counts(&self) -> Counts {
         self.zone().counts(None)
     }
 
-    /// Query and answer counts of one view.
+    /// Query and answer counts of one DNS view (resolver).
     pub fn view_counts(&self, view: &str) -> Counts {
         self.zone().counts(Some(view))
     }

@@ -1,4 +1,4 @@
-//! Serves one view of the registry over UDP and TCP.
+//! A DNS server that answers from the registry over UDP and TCP, as one view (resolver).
 
 use std::io;
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ const PORT_TRIES: u32 = 20;
 /// Largest answer by UDP for clients that allow more than 512 bytes (DNS flag day 2020).
 const UDP_PAYLOAD: u16 = 1232;
 
-/// Why a server could not be opened.
+/// Why a DNS server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// The address could not be bound.
@@ -55,7 +55,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server for a view of the registry. Port 0 selects a free port.
+    /// Starts a DNS server that answers from the registry as the resolver named `view`. Port 0 selects a free port.
     ///
     /// # Errors
     /// When the address is in use or not local.
@@ -79,7 +79,7 @@ impl Server {
         Ok(Self { address, inner })
     }
 
-    /// The address it listens on.
+    /// The address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

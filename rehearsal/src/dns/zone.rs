@@ -24,17 +24,17 @@ pub(super) enum Kind {
 pub(super) struct Question {
     /// The client's address, without port.
     pub client: IpAddr,
-    /// Lower case, absolute.
+    /// The queried name, fully qualified and in lower case.
     pub name: String,
     pub kind: Kind,
     pub tcp: bool,
 }
 
-/// What to send back.
+/// The outcome of a DNS query, before it is encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reply {
     Addresses(Vec<IpAddr>),
-    /// Task ids whose names `<task>.<service>` are the targets.
+    /// An SRV answer: the ids of the tasks whose names `<task>.<service>` are its targets.
     Targets(Vec<String>),
     NoRecords,
     NxDomain,
@@ -58,7 +58,7 @@ struct CacheKey {
     kind: Kind,
 }
 
-/// A behaviour, and the time at which it became stale.
+/// A resolver's behaviour, and the time at which it entered [`Mode::Stale`].
 #[derive(Clone, Default)]
 struct Setting {
     behaviour: Behaviour,
@@ -82,12 +82,12 @@ impl Setting {
     }
 }
 
-/// One service, its registrations and the views on it.
+/// The DNS state of one service: its registrations, and the views (resolvers) that serve them.
 pub(super) struct Zone {
-    /// Lower case, absolute.
+    /// The service's DNS name, fully qualified and in lower case.
     service: String,
     entries: Vec<Entry>,
-    /// The initial setting for views created later.
+    /// The initial setting of DNS views that are created later.
     setting: Setting,
     views: BTreeMap<String, View>,
     random: StdRng,
@@ -126,7 +126,7 @@ impl Zone {
         found
     }
 
-    /// The current registrations, regardless of what the views show.
+    /// The current registrations, regardless of what the resolvers answer.
     pub fn registered(&self) -> BTreeMap<String, IpAddr> {
         self.entries
             .iter()
@@ -135,7 +135,7 @@ impl Zone {
             .collect()
     }
 
-    /// Changes all existing and future views.
+    /// Changes the behaviour of all existing and future DNS views.
     pub fn change(&mut self, at: Duration, change: &mut dyn FnMut(&mut Behaviour)) {
         self.setting.change(at, change);
         for view in self.views.values_mut() {
@@ -180,7 +180,7 @@ impl Zone {
         })
     }
 
-    /// Answers a query for a view and updates its counters.
+    /// Answers a DNS query as the resolver named `view`, and updates that resolver's counters.
     pub fn answer(&mut self, view: &str, question: Question, at: Duration) -> Reply {
         let (kind, tcp) = (question.kind, question.tcp);
         let reply = self.reply(view, question, at);

@@ -25,7 +25,7 @@ const DEFAULT_MINUTES: i64 = 120;
 /// Maximum protection period.
 const MOST_MINUTES: i64 = 2880;
 
-/// How the endpoint behaves.
+/// How the simulated scale-in protection endpoint behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// Like ECS: refuses protection that would block a deployment or scale-in.
@@ -54,14 +54,14 @@ pub(crate) struct Agent {
 
 struct Shared {
     mode: Mutex<Mode>,
-    /// Expiry of protection, by task ARN.
+    /// When each task's scale-in protection expires, by task ARN.
     protected: Mutex<HashMap<String, Instant>>,
-    /// ARN by the id in the task's own URI.
+    /// Task ARNs, by the id in each task's `ECS_AGENT_URI`.
     known: Mutex<HashMap<String, String>>,
     blocks: OnceLock<Weak<dyn Blocks>>,
 }
 
-/// The body of a request; any other key is refused.
+/// The body of a task protection request. Unknown fields are rejected.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 struct Request {
@@ -72,7 +72,7 @@ struct Request {
 }
 
 impl Agent {
-    /// Listens at `at`.
+    /// Starts the simulated agent endpoint at `at`.
     ///
     /// # Errors
     /// When the address cannot be bound.
@@ -107,7 +107,7 @@ impl Agent {
         let _ = self.shared.blocks.set(blocks);
     }
 
-    /// Changes the mode. Running tasks keep their environment.
+    /// Changes how the endpoint behaves. Running tasks keep their `ECS_AGENT_URI`.
     #[cfg(test)]
     fn set(&self, mode: Mode) {
         *lock(&self.shared.mode) = mode;

@@ -26,19 +26,19 @@ const DESCRIBE: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
 const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
 
-/// Stops the task with this id; `None` if there is none.
+/// A callback that stops the task with the given id, and returns `None` if there is no such task.
 type StopTask = Box<dyn Fn(&str) -> Option<()> + Send>;
 
-/// How the API behaves.
+/// How the simulated ECS API behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// Requests succeed.
     Answers,
-    /// The task role does not permit it.
+    /// Requests fail with `AccessDeniedException`, as if the task role lacked permission.
     Denies,
     /// Connections are refused.
     Unreachable,
-    /// Tasks have neither endpoint nor credentials.
+    /// Tasks get neither the ECS API's endpoint nor credentials.
     Absent,
 }
 
@@ -59,13 +59,13 @@ pub(crate) struct Deployment {
 /// The service as the API describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Description {
-    /// Its name; also the task definition family.
+    /// The service name, which is also the task definition family.
     pub service: String,
-    /// `ACTIVE`; after its deletion `DRAINING`, and `INACTIVE` once all its tasks are stopping.
+    /// `ACTIVE`; once the service is deleted `DRAINING`, and `INACTIVE` when all its tasks are stopping.
     pub status: &'static str,
-    /// Desired count.
+    /// The service's `desiredCount`.
     pub desired: usize,
-    /// Minimum healthy and maximum percent.
+    /// The service's `minimumHealthyPercent` and `maximumPercent`.
     pub percent: Percent,
     /// The primary deployment comes first.
     pub deployments: Vec<Deployment>,
@@ -87,7 +87,7 @@ struct Shared {
 }
 
 impl Api {
-    /// Listens at `at`.
+    /// Starts the simulated ECS API at `at`.
     ///
     /// # Errors
     /// When the address cannot be bound.
@@ -106,7 +106,7 @@ impl Api {
         Ok(api)
     }
 
-    /// Changes the mode. Running tasks keep their environment.
+    /// Changes how the API behaves. Running tasks keep their environment variables.
     ///
     /// # Errors
     /// When the address cannot be bound again.
@@ -200,7 +200,7 @@ async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Strin
     };
     let target = header("x-amz-target").unwrap_or_default();
     match (mode, asked) {
-        // A connection that was open before the listener closed.
+        // Only requests on a connection that was opened before the listener closed reach this arm.
         (Mode::Unreachable | Mode::Absent, _) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
         _ if ![DESCRIBE, DESCRIBE_TASKS, STOP_TASK].contains(&target) => {
             bad("UnknownOperationException", "this call is not simulated")

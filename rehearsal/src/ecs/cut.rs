@@ -74,8 +74,8 @@ impl Cut {
             format!("meta skgid {{ {groups} }}"),
             "meta skgid 0-4294967295",
         );
-        // The last rule drops packets that the kernel still sends for closed sockets, which have no group id. Tasks
-        // that are not isolated lose only the tail of a closed connection to it.
+        // The last rule drops packets that the kernel still sends for closed sockets, which have no group id. For tasks
+        // that are not isolated, that rule only drops the final packets of closed connections.
         nft(&format!(
             "table ip {table} {{\nchain cut {{\ntype filter hook output priority 0; policy accept;\n\
              ip daddr {{ {addresses} }} {theirs} accept\n\

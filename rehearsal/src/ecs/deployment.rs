@@ -7,11 +7,11 @@
 //!
 //! Where the guide is unspecific, this assumes the worst case: a stopping task frees its slot immediately, scale-in
 //! protection covers neither unhealthy nor retired tasks, and protection is refused as soon as more tasks than desired
-//! would have it. Launch throttling is not modelled.
+//! would be protected. Launch throttling is not modelled.
 
 use std::collections::BTreeMap;
 
-/// How far a deployment may go below and above the desired count, in percent of it.
+/// How far a deployment may go below and above the desired count, as a percentage of that count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Percent {
     /// `minimumHealthyPercent`.
@@ -47,11 +47,11 @@ impl Service {
 /// The combined result of the load balancer and container health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// Not healthy yet, or within its grace period.
+    /// The task is within its grace period and does not pass its health checks.
     Pending,
     /// Counts towards the deployment's healthy tasks.
     Healthy,
-    /// To be replaced.
+    /// The task fails a health check after its grace period, so ECS replaces it.
     Unhealthy,
 }
 
@@ -59,18 +59,18 @@ pub(crate) enum Health {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub task: usize,
-    /// The deployment that launched it. Two deployments can have the same task definition.
+    /// The deployment that launched the task. Two deployments can have the same task definition.
     pub deployment: u32,
-    /// Index of its zone.
+    /// Index of the task's Availability Zone.
     pub zone: usize,
     pub health: Health,
-    /// Whether it has scale-in protection.
+    /// Whether the task has scale-in protection.
     pub protected: bool,
-    /// Whether Fargate has scheduled it for retirement.
+    /// Whether Fargate has scheduled the task for retirement.
     pub retired: bool,
 }
 
-/// The service at one moment.
+/// The actual state of the ECS service at one point in time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     pub tasks: Vec<Seen>,
@@ -85,13 +85,13 @@ pub(crate) struct Snapshot {
 /// Why the scheduler stops a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// A check failed for longer than the grace period.
+    /// The task fails a health check, and its grace period is over.
     Unhealthy,
-    /// A newer deployment replaces it.
+    /// A newer deployment replaces the task.
     Deployment,
     /// There are more tasks than desired.
     Surplus,
-    /// Fargate is retiring it.
+    /// Fargate is retiring the task.
     Retired,
 }
 
@@ -118,7 +118,7 @@ pub(crate) enum Step {
     },
 }
 
-/// The next step, or `None` if there is nothing to do yet.
+/// The ECS scheduler's next step, or `None` if there is nothing to do yet.
 pub(crate) fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
     let planner = Planner { service, snapshot };
     planner
@@ -180,7 +180,7 @@ impl<'a> Planner<'a> {
         self.tasks().filter(|seen| seen.health == health).count()
     }
 
-    /// Whether a task can be started.
+    /// Whether `maximumPercent` leaves room to start another task.
     fn room(&self) -> bool {
         let occupied = self.snapshot.tasks.len() + self.snapshot.leaving.len();
         occupied < self.service.ceiling()
@@ -254,7 +254,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Stops an old task if enough healthy tasks remain.
+    /// Stops a task of an older deployment if enough healthy tasks remain.
     fn retire(&self) -> Option<Step> {
         let primary = self.service.primary;
         let done = self
@@ -267,7 +267,7 @@ impl<'a> Planner<'a> {
         if self.count(Health::Healthy) > self.service.floor() {
             return self.stop_in_fullest_zone(self.old().filter(healthy), Why::Deployment);
         }
-        // If only a free slot is missing, stop an old task that is not healthy: that costs no capacity.
+        // If the deployment is only waiting for a free slot, stop an old task that is not healthy: no capacity is lost.
         let arriving = self
             .tasks()
             .any(|seen| seen.deployment == primary && seen.health == Health::Pending);

@@ -107,9 +107,9 @@ fn the_percentages_round_as_those_of_ecs() {
 #[test]
 fn a_deployment_keeps_between_floor_and_ceiling() {
     for (minimum, maximum, moves, fewest, most) in [
-        // Start first, one at a time.
+        // A new task starts before an old task stops, one at a time.
         (100, 117, "+h-".repeat(6), 6, 7),
-        // Start all at once; each old task stops when a new one is healthy.
+        // All new tasks start at once; each old task stops when a new one is healthy.
         (
             100,
             200,
@@ -117,9 +117,9 @@ fn a_deployment_keeps_between_floor_and_ceiling() {
             6,
             12,
         ),
-        // Stop first, one at a time.
+        // An old task stops before a new task starts, one at a time.
         (83, 100, "-+h".repeat(6), 5, 6),
-        // Stop first, two at a time.
+        // Old tasks stop before new tasks start, two at a time.
         (66, 100, "-+-+h-+h-+h-+h-+hh".to_owned(), 4, 6),
     ] {
         let found = play(service(6, minimum, maximum), "OOOOOO");
@@ -138,7 +138,7 @@ fn protected_tasks_block_a_deployment() {
     let all = snapshot("O!O!O!O!O!O!N");
     assert_eq!(next(&rolling, &all), None);
     assert!(blocked(&rolling, &all));
-    // A seventh protected task would be one more than desired; a renewal is not.
+    // Protecting a seventh task would exceed the desired count; renewing a protection would not.
     assert!(refuses(&rolling, &all, 7));
     assert!(!refuses(&rolling, &all, 1));
     let one_free = snapshot("O!O!O!OO!O!N");
@@ -194,7 +194,7 @@ fn an_unhealthy_task_is_replaced_first_where_there_is_room() {
     assert_eq!(next(&roomy, &snapshot("NNNNNyN")), stop(&[6]));
     // If the replacement is unhealthy too, either task may be stopped.
     assert_eq!(next(&roomy, &snapshot("NNNNNyy")), stop(&[6, 7]));
-    // No room: one at a time, protected or not.
+    // With no room for a replacement, unhealthy tasks are stopped one at a time, even if they are protected.
     let full = service(6, 83, 100);
     assert_eq!(next(&full, &snapshot("NNNNy!y")), stop(&[5, 6]));
     assert_eq!(next(&full, &snapshot("NNNNny")), None);

@@ -14,14 +14,14 @@ use crate::{lock, timing};
 /// The entrypoint's control port.
 const CONTROL: u16 = 6336;
 
-/// How a task is checked, and for how long it is drained before it is stopped.
+/// A task's health checks, and the load balancer's deregistration delay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthChecks {
     /// The load balancer's check, if there is a load balancer.
     pub target: Option<HealthCheck>,
     /// The container health check that ECS runs.
     pub container: HealthCheck,
-    /// From a task's removal from the load balancer to its SIGTERM.
+    /// The delay between a task's removal from the load balancer and its SIGTERM.
     pub drain: Duration,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// A check starts out as not passing.
+    /// A health check starts in the failing state.
     fn new(check: &HealthCheck) -> Self {
         Self {
             passes: false,
@@ -89,7 +89,7 @@ impl Check {
         }
     }
 
-    /// Records one result.
+    /// Records the result of one probe, and flips the state after enough consecutive opposite results.
     fn add(&mut self, passed: bool) {
         if passed == self.passes {
             self.against = 0;
@@ -109,7 +109,7 @@ impl Check {
     }
 }
 
-/// The checks of one task.
+/// The current state of one task's health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Checks {
     target: Option<Check>,
@@ -117,7 +117,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// The state before the first result.
+    /// The state of the health checks before their first probe.
     pub(crate) fn new(checks: &HealthChecks) -> Self {
         Self {
             target: checks.target.as_ref().map(Check::new),
@@ -125,7 +125,7 @@ impl Checks {
         }
     }
 
-    /// The combined health. `grace` is whether the task is within its grace period.
+    /// The task's health according to both checks. `grace` is whether the task is within its grace period.
     pub(crate) fn health(&self, grace: bool) -> Health {
         let target = self.target.is_none_or(|target| target.passes);
         match (target && self.container.passes, grace) {
@@ -202,7 +202,7 @@ async fn ask(client: &reqwest::Client, task: &Task, ask: &Ask) -> bool {
 /// The HTTP client for health checks.
 ///
 /// # Errors
-/// When it cannot be built.
+/// When the client cannot be built.
 pub(super) fn client() -> reqwest::Result<reqwest::Client> {
     reqwest::Client::builder()
         .pool_max_idle_per_host(0)

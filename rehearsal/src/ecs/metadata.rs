@@ -25,7 +25,7 @@ pub(crate) const REGION: &str = "eu-central-1";
 pub(crate) const ACCOUNT: &str = "111122223333";
 pub(crate) const CLUSTER: &str = "rehearsal";
 
-/// The metadata of one task.
+/// The values that the task metadata endpoint reports for one task.
 #[derive(Debug, Clone)]
 pub(crate) struct Document {
     /// ECS service name.
@@ -55,7 +55,7 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// Listens at `at`.
+    /// Starts the simulated task metadata endpoint at `at`.
     ///
     /// # Errors
     /// When the address cannot be bound.
@@ -87,7 +87,7 @@ impl Metadata {
     }
 }
 
-/// The id in the task's own URIs.
+/// The container's Docker id, which also appears in the task's metadata and agent URIs.
 pub(super) fn docker_id(document: &Document) -> String {
     format!("{}-0527074092", document.task)
 }

@@ -44,7 +44,7 @@ use crate::lock;
 use crate::timeline::{Kind, Timeline};
 
 /// Service discovery as the scheduler sees it: a task's address is registered before its first
-/// process starts (ECS registers while ACTIVATING) and deregistered after its last one ended.
+/// process starts (ECS registers while ACTIVATING) and deregistered after its last process has exited.
 pub(crate) trait Names: Send + Sync {
     fn register(&self, task: &str, address: Ipv4Addr);
     fn deregister(&self, task: &str);
@@ -53,7 +53,7 @@ pub(crate) trait Names: Send + Sync {
 /// The ECS service configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Policy {
-    /// Minimum healthy and maximum percent.
+    /// The service's `minimumHealthyPercent` and `maximumPercent`.
     pub percent: Percent,
     /// `availabilityZoneRebalancing`.
     pub rebalancing: bool,
@@ -78,7 +78,7 @@ pub(crate) struct Definition {
     pub service: String,
     /// Zones, in the order in which tasks are spread.
     pub zones: Vec<String>,
-    /// Folder for disks and logs.
+    /// The directory for the tasks' disks and logs.
     pub folder: PathBuf,
     /// Whether to keep a task's directory after it exits.
     pub keep: bool,
@@ -92,10 +92,10 @@ pub(crate) struct Definition {
     pub seed: u64,
 }
 
-/// How a new revision differs from the primary one.
+/// How a new task definition revision differs from that of the primary deployment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Change {
-    /// Another program instead of the entrypoint.
+    /// A program to run instead of the entrypoint.
     pub program: Option<PathBuf>,
     /// Environment variables to add or override.
     pub env: BTreeMap<String, String>,
@@ -132,9 +132,9 @@ struct State {
     closed: bool,
     deleted: bool,
     tasks: Vec<Arc<Task>>,
-    /// Revision 1, 2, …
+    /// All task definition revisions; revision 1 is at index 0.
     revisions: Vec<Revision>,
-    /// The revision of deployment 1, 2, …
+    /// The task definition revision of each deployment; deployment 1 is at index 0.
     deployments: Vec<u32>,
     /// The number of the primary deployment.
     primary: u32,
@@ -156,7 +156,7 @@ impl Ecs {
     /// Starts the scheduler with a desired count of 0.
     ///
     /// # Errors
-    /// When one of its servers or the spawner cannot start.
+    /// When a simulated endpoint or the process spawner cannot start.
     pub(crate) async fn start(
         definition: Definition,
         network: Arc<Network>,
@@ -237,7 +237,7 @@ impl Ecs {
         revision
     }
 
-    /// Deploys an existing revision, as a rollback does. Its running tasks are kept.
+    /// Deploys an existing revision, as a rollback does. Tasks that already run that revision are kept.
     pub(crate) fn roll_out(&self, revision: u32) {
         let text = format!("deploying revision {revision}");
         self.shared.timeline.push(Kind::Ecs, &[], text);
@@ -263,7 +263,7 @@ impl Ecs {
         self.shared.wake.notify_one();
     }
 
-    /// `DeleteService` with `force`.
+    /// Simulates `DeleteService` with `force`.
     pub(crate) fn delete_service(&self) {
         self.shared
             .timeline
@@ -272,7 +272,7 @@ impl Ecs {
         self.scale(0);
     }
 
-    /// Fargate retires every running task, one after the other.
+    /// Makes Fargate retire every running task, one after the other.
     pub(crate) fn retire_all(&self) {
         self.shared
             .timeline
@@ -349,13 +349,13 @@ impl Ecs {
         self.shared.stop(task, "requested by the operator");
     }
 
-    /// Kills every process of a task and keeps its disk and address: a container restart.
+    /// Kills every process of a task but keeps its disk and address, so that [`Ecs::bring_up`] can restart it.
     pub(crate) fn take_down(&self, task: &Arc<Task>) {
         task.restarts();
         task.destroy();
     }
 
-    /// SIGTERM to a task that keeps its disk and address: a container that is stopped and started again.
+    /// Sends SIGTERM to a task but keeps its disk and address, so that [`Ecs::bring_up`] can restart it.
     pub(crate) fn put_down(&self, task: &Arc<Task>) {
         task.restarts();
         task.terminate();
@@ -380,7 +380,7 @@ impl Ecs {
         lock(&self.shared.state).reuse = true;
     }
 
-    /// Sets a variable for all tasks launched from now on, regardless of revision, like a rotated secret.
+    /// Sets an environment variable for all tasks launched from now on, regardless of revision, like a rotated secret.
     pub(crate) fn change(&self, name: &str, value: &str) {
         lock(&self.shared.state)
             .overrides
@@ -444,7 +444,7 @@ impl Drop for Ecs {
 }
 
 impl State {
-    /// The primary revision.
+    /// The task definition revision of the primary deployment.
     fn current(&self) -> Revision {
         self.revision(self.revision_of(self.primary))
     }
@@ -475,7 +475,7 @@ impl State {
 }
 
 impl Shared {
-    /// Index of a zone.
+    /// The index of the Availability Zone with this letter.
     fn zone(&self, letter: &str) -> Option<usize> {
         let mut zones = self.definition.zones.iter();
         zones.position(|zone| zone == letter)

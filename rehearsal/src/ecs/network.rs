@@ -23,7 +23,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Takes the first free range.
+    /// Locks the first loopback range that no other rehearsal is using.
     ///
     /// # Errors
     /// When all ranges are taken or the lock directory cannot be made.
@@ -84,7 +84,7 @@ impl Network {
         (self.address(0, 172), 8054).into()
     }
 
-    /// A fresh address in a zone's subnet, a /20; `None` when the subnet is full.
+    /// An unused address in the zone's /20 subnet; `None` when the subnet is full.
     pub(crate) fn fresh(&self, zone: usize) -> Option<Ipv4Addr> {
         let mut used = lock(&self.used);
         let last = used.get_mut(zone)?;

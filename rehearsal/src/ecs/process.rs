@@ -19,29 +19,29 @@ use nix::unistd::Pid;
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
-/// The hidden sub-command under which this program turns itself into a guarded child.
+/// The hidden subcommand with which this program requests the parent-death signal and then execs a child.
 pub(crate) const GUARD: &str = "__exec";
 
-/// What to start and where its output goes.
+/// A child process to start, and where its output goes.
 #[derive(Debug, Clone)]
 pub(crate) struct Launch {
     pub program: PathBuf,
     pub args: Vec<OsString>,
-    /// Its whole environment; nothing is inherited.
+    /// The child's entire environment; nothing is inherited.
     pub env: Vec<(String, String)>,
     pub cwd: PathBuf,
     /// File that stdout and stderr are appended to.
     pub log: PathBuf,
-    /// The group id to run with, by which the packet filter identifies its packets. `None` inherits ours.
+    /// The group id to run with, by which nftables identifies the child's packets. `None` inherits this process's.
     pub group: Option<u32>,
 }
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Exit {
-    /// Exit code, if it exited normally.
+    /// The exit code, if the process exited normally.
     pub code: Option<i32>,
-    /// Signal number, if a signal terminated it.
+    /// The signal number, if a signal terminated the process.
     pub signal: Option<i32>,
     /// When the exit was detected.
     #[serde(skip)]
@@ -61,14 +61,14 @@ impl std::fmt::Display for Exit {
 /// A child process, which may have exited.
 #[derive(Debug, Clone)]
 pub(crate) struct Spawned {
-    /// Its process id, which is also its process group.
+    /// The process id, which is also the process group id.
     pub pid: i32,
     pub started: Instant,
     exit: watch::Receiver<Option<Exit>>,
 }
 
 impl Spawned {
-    /// The exit status, or `None` while it is running.
+    /// The exit status, or `None` while the process is running.
     pub(crate) fn exit(&self) -> Option<Exit> {
         *self.exit.borrow()
     }
@@ -92,14 +92,14 @@ impl Spawned {
 
 type Order = (Launch, oneshot::Sender<Result<Spawned>>);
 
-/// The thread that starts children.
+/// A handle to the long-lived thread that starts all child processes.
 #[derive(Debug, Clone)]
 pub(crate) struct Spawner {
     orders: mpsc::Sender<Order>,
 }
 
 impl Spawner {
-    /// Starts the thread. `guard` is this program's own executable.
+    /// Starts the spawner thread. `guard` is this program's own executable.
     ///
     /// # Errors
     /// When the thread cannot be started.
@@ -116,7 +116,7 @@ impl Spawner {
         Ok(Self { orders })
     }
 
-    /// Starts one child.
+    /// Starts a child process from the spawner thread.
     ///
     /// # Errors
     /// When the log file cannot be opened or the program cannot be started.
@@ -190,7 +190,7 @@ pub(crate) fn become_guarded(args: &[OsString]) -> Result<()> {
     Err(failed).with_context(|| format!("execute {}", program.display()))
 }
 
-/// Signals one process, ignoring errors such as its having exited.
+/// Signals one process and ignores errors, for example if the process has already exited.
 pub(crate) fn send(pid: i32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid), signal);
 }

@@ -22,7 +22,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// The deployment to roll back to, if the primary one has failed. `failures` counts its tasks that exited.
+    /// The deployment to roll back to, if the primary one has failed. `failures` counts the primary deployment's tasks
+    /// that exited on their own.
     pub(super) fn observe(
         &mut self,
         rollback: Rollback,

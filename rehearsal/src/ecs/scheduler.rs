@@ -15,7 +15,7 @@ use crate::lock;
 use crate::timeline::Kind;
 use crate::timing;
 
-/// Runs until aborted.
+/// Runs the ECS scheduler loop until its Tokio task is aborted.
 pub(super) async fn schedule(shared: Arc<Shared>) {
     let mut blocked = false;
     let mut deploying = false;
@@ -150,7 +150,7 @@ impl Shared {
         (service, snapshot)
     }
 
-    /// See [`super::Ecs::steady`].
+    /// Fails unless the service is in its steady state; see [`super::Ecs::steady`].
     pub(super) fn steady(&self) -> Result<()> {
         let (service, snapshot) = self.look();
         let (running, desired) = (snapshot.tasks.len(), service.desired);

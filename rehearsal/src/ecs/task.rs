@@ -18,11 +18,11 @@ pub(crate) const GROUPS: std::ops::Range<u32> = 20_000..60_000;
 /// What to stop when a task is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// Only the entrypoint; Qdrant keeps running.
+    /// Pauses only the entrypoint; Qdrant keeps running.
     Entrypoint,
-    /// All processes, like a frozen microVM.
+    /// Pauses all of the task's processes, like a frozen microVM.
     Whole,
-    /// No process: the task keeps running but is partitioned (see `cut`), so checks treat it as paused.
+    /// Pauses no process, but marks a partitioned task (see `cut`) so that the invariant checks treat it as paused.
     Nothing,
 }
 
@@ -32,20 +32,19 @@ pub(crate) struct Task {
     pub number: usize,
     /// ECS task id.
     pub id: String,
-    /// Revision of its task definition.
+    /// The task definition revision.
     pub revision: u32,
-    /// The deployment that launched it.
+    /// The deployment that launched the task.
     pub deployment: u32,
     pub zone: String,
-    /// Its own loopback address.
+    /// The task's own loopback address.
     pub address: Ipv4Addr,
-    /// The directory that serves as its ephemeral storage.
+    /// The directory that serves as the task's ephemeral storage.
     pub disk: PathBuf,
-    /// Where its output goes.
+    /// The file that receives the task's stdout and stderr.
     pub log: PathBuf,
-    /// The Qdrant API key it was launched with.
+    /// The Qdrant API key that the task was launched with.
     pub api_key: String,
-    /// When it was launched.
     pub launched: Instant,
     pub program: PathBuf,
     pub(super) env: Vec<(String, String)>,
@@ -56,10 +55,10 @@ pub(crate) struct Task {
 #[derive(Debug, Default)]
 pub(super) struct Life {
     process: Option<Spawned>,
-    /// When it was asked to stop, by the scheduler or a scenario.
+    /// When the scheduler or a scenario asked the task to stop.
     stopping: Option<Instant>,
     checks: Checks,
-    /// Whether it was stopped in order to restart on the same disk.
+    /// Whether the task was stopped in order to restart on the same disk.
     restarting: bool,
     ended: Option<Exit>,
     paused: Option<Pause>,
@@ -67,17 +66,17 @@ pub(super) struct Life {
 }
 
 impl Task {
-    /// `t1`, `t2`, …
+    /// The task's short name in the output: `t1`, `t2`, …
     pub(crate) fn name(&self) -> String {
         format!("t{}", self.number)
     }
 
-    /// The running (or last) process.
+    /// The task's main process: the running one, or else the last one that ran.
     pub(crate) fn process(&self) -> Option<Spawned> {
         lock(&self.liveness).process.clone()
     }
 
-    /// Whether its process runs, paused or not.
+    /// Whether the task's process is alive, paused or not.
     pub(crate) fn running(&self) -> bool {
         lock(&self.liveness)
             .process
@@ -90,7 +89,7 @@ impl Task {
         lock(&self.liveness).ended
     }
 
-    /// When it was asked to stop. From then on the load balancer sends it nothing.
+    /// When the task was asked to stop. From then on the load balancer sends it no requests.
     pub(crate) fn stopping(&self) -> Option<Instant> {
         lock(&self.liveness).stopping
     }
@@ -113,17 +112,17 @@ impl Task {
         lock(&self.liveness).checks = checks;
     }
 
-    /// Whether a scenario has paused it.
+    /// Whether a scenario has paused or partitioned the task.
     pub(crate) fn paused(&self) -> bool {
         lock(&self.liveness).paused.is_some()
     }
 
-    /// The group id of its processes, if tasks run with separate groups.
+    /// The group id of the task's processes, if tasks run with separate groups.
     pub(crate) fn group(&self) -> u32 {
         GROUPS.start + self.number as u32 % (GROUPS.end - GROUPS.start)
     }
 
-    /// Time since it was last resumed, if ever.
+    /// Time since the task was last resumed from a pause, if ever.
     pub(crate) fn awake_for(&self) -> Option<Duration> {
         lock(&self.liveness).resumed.map(|at| at.elapsed())
     }
@@ -167,7 +166,7 @@ impl Task {
         }
     }
 
-    /// SIGTERM to the entrypoint, as ECS sends it.
+    /// Sends SIGTERM to the entrypoint, as ECS does.
     pub(crate) fn terminate(&self) {
         if let Some(process) = self.process() {
             process.signal(Signal::SIGTERM);
@@ -220,7 +219,7 @@ impl Task {
         liveness.resumed = Some(Instant::now());
     }
 
-    /// Process ids of its Qdrant (whatever runs below the entrypoint).
+    /// The process ids of the entrypoint's descendants, normally just Qdrant.
     pub(crate) fn below(&self) -> Vec<i32> {
         self.process()
             .map(|process| process::descendants(process.pid))

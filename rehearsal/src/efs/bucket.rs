@@ -21,23 +21,23 @@ use super::Fault;
 #[path = "../../../entrypoint/src/store/testing/moto.rs"]
 mod moto;
 
-/// The folder of the cluster in the bucket.
+/// The cluster's key prefix in the bucket.
 const FOLDER: &str = "cluster";
 
-/// The mirror's polling interval. Each poll loads the server as much as one by a task.
+/// The polling interval of the bucket's local mirror. Each poll puts as much load on the S3 server as a task's poll.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A bucket and its local mirror.
 pub struct Bucket {
     name: String,
-    /// Dropped first, so that nothing blocks on the server.
+    /// The S3 server. It is dropped first, so that the mirror thread cannot stay blocked on a request.
     moto: Option<Moto>,
     end: Option<Sender<()>>,
     copier: Option<JoinHandle<()>>,
 }
 
 impl Bucket {
-    /// Starts a server with an empty bucket, and mirrors the bucket into `copy`.
+    /// Starts an S3 server with an empty bucket, and mirrors the bucket into the directory `copy`.
     ///
     /// # Errors
     /// The server is not installed or does not start.
@@ -72,7 +72,7 @@ impl Bucket {
     pub fn env(&self) -> Vec<(String, String)> {
         let all = self.moto.as_ref().map(Moto::variables).unwrap_or_default();
         let known = |(name, value): (String, String)| match name.as_str() {
-            // Follows from the endpoint.
+            // The entrypoint infers this setting from the endpoint URL.
             "AWS_ALLOW_HTTP" => None,
             "AWS_ENDPOINT_URL" => Some(("AWS_ENDPOINT_URL_S3".to_owned(), value)),
             _ => Some((name, value)),
@@ -80,7 +80,7 @@ impl Bucket {
         all.into_iter().filter_map(known).collect()
     }
 
-    /// Sets the fault: the server either freezes or rejects every request.
+    /// Injects or clears a fault. The S3 server supports only two: freezing, and rejecting every request.
     pub fn set(&self, fault: Fault) {
         let signals: &[Signal] = match fault {
             Fault::None | Fault::Slow(_) | Fault::Latency(_) => &[Signal::SIGCONT, Signal::SIGUSR2],
@@ -88,7 +88,7 @@ impl Bucket {
             Fault::ReadOnly | Fault::Full => &[Signal::SIGCONT, Signal::SIGUSR1],
         };
         for signal in signals {
-            // If the server has exited, its clients report that.
+            // Ignore the error: if the S3 server has exited, the requests to it fail and report that.
             let _ = self.moto.as_ref().map(|moto| moto.signal(*signal));
         }
     }
@@ -97,12 +97,12 @@ impl Bucket {
 impl Drop for Bucket {
     fn drop(&mut self) {
         (self.moto, self.end) = (None, None);
-        // A panic of that thread has been printed.
+        // If the mirror thread panicked, its message has already been printed.
         let _ = self.copier.take().map(JoinHandle::join);
     }
 }
 
-/// Keeps the mirror up to date.
+/// Keeps the bucket's local mirror up to date.
 struct Copier {
     store: Arc<dyn Store>,
     copy: PathBuf,
@@ -167,7 +167,7 @@ impl Copier {
             .ancestors()
             .skip(1)
             .take_while(|folder| *folder != self.copy);
-        // A bucket has no empty folders.
+        // A bucket has no empty directories, so remove them from the mirror too.
         for folder in above {
             if fs::remove_dir(folder).is_err() {
                 break;

@@ -25,7 +25,7 @@ use crate::lock;
 
 /// How often a hanging operation checks whether its caller was killed.
 const LOOK_FOR_KILLED: Duration = Duration::from_millis(50);
-/// Disables kernel caching, so that every operation hits the fault.
+/// A zero TTL, which disables kernel caching so that every operation is subject to the injected fault.
 const NOW: Duration = Duration::ZERO;
 
 /// Classifies an operation to decide which faults affect it.
@@ -33,20 +33,20 @@ const NOW: Duration = Duration::ZERO;
 enum Touch {
     /// A lookup or a read of attributes.
     Attributes,
-    /// A read.
+    /// Reading a file or listing a directory.
     Look,
     /// A change that needs no additional space.
     Change,
     /// A change that needs additional space.
     Add,
-    /// A write to a shard file.
+    /// A write to a backup's shard file.
     Shard,
 }
 
-/// Part of the temporary name of a shard file while it is written.
+/// A substring of the temporary name that a backup's shard file has while it is being written.
 const SHARD: &str = ".shard.";
 
-/// The active fault, shared with the scenario.
+/// The injected store fault, shared between the file system and the scenario.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     fault: Mutex<Fault>,
@@ -62,7 +62,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Blocks or unblocks the processes of these groups.
+    /// Blocks or unblocks file system access for processes with these group ids.
     pub(crate) fn cut_off(&self, groups: &[u32], cut: bool) {
         let mut all = lock(&self.cut_off);
         all.retain(|group| !groups.contains(group));
@@ -74,8 +74,8 @@ impl Gate {
         all.is_empty() || group(asker).is_none_or(|group| !all.contains(&group))
     }
 
-    /// Blocks as the fault requires. Like a hard NFS mount, it releases a caller that is killed; otherwise the kernel
-    /// would keep the process, and its exit would never be observed.
+    /// Delays, blocks or fails an operation as the fault requires. Like a hard NFS mount, it releases a caller that is
+    /// killed; otherwise the kernel would keep the process, and its exit would never be observed.
     fn pass(&self, touch: Touch, asker: u32) -> io::Result<()> {
         let mut fault = lock(&self.fault);
         loop {
@@ -114,7 +114,7 @@ impl Gate {
     }
 }
 
-/// The group that a thread runs as.
+/// The group id that a thread runs with.
 fn group(thread: u32) -> Option<u32> {
     let status = fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("Gid:"))?;
@@ -147,7 +147,7 @@ pub(crate) struct Through {
 }
 
 impl Through {
-    /// Exposes `root`, with the faults of `gate`.
+    /// Creates a file system that passes operations through to `root`, subject to the fault set in `gate`.
     pub(crate) fn new(root: PathBuf, gate: Arc<Gate>) -> Self {
         let (names, open, shards) = Default::default();
         Self {

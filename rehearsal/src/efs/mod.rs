@@ -30,18 +30,18 @@ pub(crate) enum Fault {
     Hang,
     /// Every change is refused with EROFS; a bucket refuses everything.
     ReadOnly,
-    /// Whatever needs more space is refused with ENOSPC.
+    /// Operations that need more space fail with ENOSPC.
     Full,
-    /// Writes of shard files hang until the fault is cleared; everything else works.
+    /// Writes to a backup's shard files hang until the fault is cleared; everything else works.
     Stall,
 }
 
-/// A claim as read from the store.
+/// A task's claim to begin a generation, as read from the store.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Claim {
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
     pub token: String,
-    /// ECS id of the task that made it.
+    /// The ECS id of the claimant.
     pub task: String,
 }
 
@@ -54,10 +54,10 @@ pub(crate) struct Efs {
 }
 
 impl Efs {
-    /// A plain directory below `folder`.
+    /// Creates a store in a plain directory below `folder`, without fault injection.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// When the directory cannot be created.
     pub(crate) fn plain(folder: &Path) -> Result<Self> {
         let real = folder.join("efs");
         std::fs::create_dir_all(&real).context("make the store's directory")?;
@@ -70,7 +70,7 @@ impl Efs {
         })
     }
 
-    /// A directory mounted through FUSE, so that faults can be injected.
+    /// Creates a store in a directory mounted through FUSE, so that faults can be injected.
     ///
     /// # Errors
     /// The mount fails; check [`Efs::cannot_break`] first.
@@ -81,7 +81,7 @@ impl Efs {
         let files = Through::new(efs.real.clone(), efs.gate.clone());
         let mut config = fuser::Config::default();
         config.mount_options = vec![fuser::MountOption::FSName("rehearsal-efs".into())];
-        // Tasks may run under their own groups, and only root can grant them access.
+        // Tasks may run with their own group ids, and only root can open the mount to them.
         if nix::unistd::geteuid().is_root() {
             config.acl = fuser::SessionACL::All;
         }
@@ -91,7 +91,7 @@ impl Efs {
         Ok(efs)
     }
 
-    /// A bucket on a real S3 server. Scenarios read it through a slightly stale local mirror.
+    /// Creates a store in a bucket on a local S3 server. Scenarios read it through a slightly stale local mirror.
     ///
     /// # Errors
     /// The server is not installed or does not start.
@@ -138,8 +138,8 @@ impl Efs {
         test().err().map(|error| format!("{error:#}"))
     }
 
-    /// The folder of the records, which the entrypoints create. This path bypasses the faults; for a bucket it is the
-    /// mirror.
+    /// The store's directory, which the entrypoints create. This path bypasses injected faults; for a bucket it is the
+    /// local mirror.
     pub(crate) fn records(&self) -> PathBuf {
         self.real.join("cluster")
     }
@@ -149,7 +149,7 @@ impl Efs {
         &self.seen
     }
 
-    /// Sets the fault; a plain directory has none.
+    /// Injects or clears a store fault. This has no effect on a plain directory.
     pub(crate) fn set(&self, fault: Fault) {
         self.gate.set(fault);
         if let Some(bucket) = &self.bucket {
@@ -165,7 +165,7 @@ impl Efs {
     /// Removes every record, as if an empty file system had been mounted.
     ///
     /// # Errors
-    /// When something cannot be removed.
+    /// When a file or directory cannot be removed.
     pub(crate) fn wipe(&self) -> Result<()> {
         for entry in std::fs::read_dir(&self.real).context("list the store")? {
             let path = entry.context("list the store")?.path();
@@ -174,7 +174,7 @@ impl Efs {
             } else {
                 std::fs::remove_file(&path)
             };
-            // A task may write while we remove; what it re-creates may stay.
+            // A task may write during the removal; files that it recreates may remain.
             if let Err(error) = removed
                 && error.kind() != std::io::ErrorKind::NotFound
                 && error.kind() != std::io::ErrorKind::DirectoryNotEmpty
@@ -203,10 +203,10 @@ impl Efs {
         Ok(text)
     }
 
-    /// Replaces `identity.json`.
+    /// Overwrites the store's `identity.json` with `identity`.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub(crate) fn give_back(&self, identity: &str) -> Result<()> {
         let path = self.records().join("identity.json");
         let fresh = path.with_extension("other");
@@ -219,19 +219,19 @@ impl Efs {
         self.record(generation, "claim.json")
     }
 
-    /// Whether a generation's outcome is *formed*.
+    /// Whether the store records that this generation formed a cluster.
     pub(crate) fn formed(&self, generation: u64) -> bool {
         let outcome: Option<Value> = self.record(generation, "outcome.json");
         outcome.is_some_and(|outcome| outcome.get("formed").is_some())
     }
 
-    /// Whether a generation's outcome is *abandoned*.
+    /// Whether the store records that the attempt to begin this generation was abandoned.
     pub(crate) fn abandoned(&self, generation: u64) -> bool {
         let outcome: Option<Value> = self.record(generation, "outcome.json");
         outcome.is_some_and(|outcome| outcome.get("abandoned").is_some())
     }
 
-    /// Numbers of all generations whose outcome is *formed*, ascending.
+    /// The numbers of all generations that formed a cluster, ascending.
     pub(crate) fn all_formed(&self) -> Vec<u64> {
         let entries = std::fs::read_dir(self.records().join("generations"))
             .into_iter()

@@ -48,8 +48,7 @@ pub(super) fn options(flags: i32) -> OpenOptions {
     let mode = flags & 0o3; // O_ACCMODE
     let mut options = OpenOptions::new();
     options.read(mode != 1).write(mode != 0);
-    // O_CREAT, O_EXCL, O_TRUNC: the kernel turns append into offsets, and asks for the others
-    // explicitly.
+    // Pass on only O_EXCL and O_TRUNC: the kernel turns O_APPEND into offsets, and O_CREAT into a `create` request.
     options.custom_flags(flags & (0o200 | 0o1000));
     options
 }

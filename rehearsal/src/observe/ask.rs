@@ -17,10 +17,10 @@ const CONTROL: u16 = 6336;
 /// Qdrant's REST port.
 const REST: u16 = 6333;
 
-/// A client for the observers.
+/// Builds the observer's HTTP client.
 ///
 /// # Errors
-/// When it cannot be built.
+/// When the client cannot be built.
 pub(crate) fn client() -> reqwest::Result<reqwest::Client> {
     // No keep-alive: a connection that is polled every 50 ms would delay Qdrant's graceful shutdown (actix waits for
     // it), so the observer would itself cause a fault.
@@ -169,8 +169,8 @@ async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: String, key: &s
     answer.error_for_status().ok()?.json().await.ok()
 }
 
-/// The record is `{…, "generation": {"number": N, "token": "…"}}`; it is only ever written for a
-/// formed generation.
+/// Parses the generation from the cluster identity record, `{…, "generation": {"number": N, "token": "…"}}`. The record
+/// is only written once the generation has formed.
 fn formed_generation(answer: &Value) -> Option<Generation> {
     let generation = answer.get("result")?.get("generation")?;
     let number = generation.get("number")?.as_u64()?;

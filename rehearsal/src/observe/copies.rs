@@ -13,14 +13,14 @@ use crate::ecs::task::Task;
 /// One replica of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Copy {
-    /// State as Qdrant spells it.
+    /// The replica state as Qdrant spells it.
     pub state: String,
     /// Point count; only the node that holds the replica reports it.
     pub points: Option<u64>,
 }
 
 impl Copy {
-    /// Whether it is complete and readable.
+    /// Whether the replica is Active: complete and readable.
     pub(crate) fn active(&self) -> bool {
         self.state == "Active"
     }
@@ -37,7 +37,7 @@ pub(crate) struct Transfer {
     pub to: u64,
     /// Whether the source keeps its replica.
     pub keeps: bool,
-    /// Whether it is a WAL delta transfer, which only Qdrant's own recovery of a Dead replica uses.
+    /// Whether this is a WAL delta transfer, which only Qdrant's own recovery of a Dead replica uses.
     pub revives: bool,
 }
 
@@ -60,27 +60,27 @@ pub(crate) struct Holder {
     pub address: String,
     /// Zone letter.
     pub zone: String,
-    /// Whether the scenario has it paused.
+    /// Whether the scenario has paused or partitioned the task.
     pub paused: bool,
-    /// Its Raft state; `None` if it did not respond.
+    /// The task's Raft state; `None` if its Qdrant did not respond.
     pub raft: Option<Raft>,
-    /// Its collections; `None` when one of them could not be read.
+    /// The task's view of each collection; `None` if any collection could not be read.
     pub collections: Option<BTreeMap<String, Collection>>,
 }
 
 impl Holder {
-    /// Its peer id, if it responded.
+    /// The task's peer id, if its Qdrant responded.
     pub(crate) fn peer(&self) -> Option<u64> {
         self.raft.as_ref().map(|raft| raft.peer_id)
     }
 
-    /// Whether it reports itself as a voter, which implies that it has applied the log up to its join.
+    /// Whether the task's Qdrant reports itself as a voter, which implies that it has applied the log up to its join.
     pub(crate) fn votes(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
 }
 
-/// All running tasks at one moment.
+/// One sample of the replica placement, as each running task sees it.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Look {
     /// Seconds since the start of the run when the requests were sent.

@@ -8,18 +8,18 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::Value;
 
-/// One structured line of an entrypoint.
+/// One structured log line of an entrypoint.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Line {
     /// Task number.
     pub task: usize,
-    /// `INFO`, `WARN`, …
+    /// The log level: `INFO`, `WARN`, …
     pub level: String,
     /// Stable event name.
     pub event: String,
-    /// The line's own time stamp.
+    /// The timestamp written in the log line.
     pub timestamp: String,
-    /// The whole line.
+    /// The raw text of the log line.
     pub text: String,
 }
 
@@ -36,8 +36,8 @@ struct Tail {
 }
 
 impl Tails {
-    /// New complete lines of one task's file that are the entrypoint's own; Qdrant's lines in the
-    /// same file have no `event` and are skipped. A file that cannot be read has no new lines.
+    /// The entrypoint's new complete lines in a task's log file. Qdrant's lines in the same file have no `event` and
+    /// are skipped. An unreadable file yields no lines.
     pub(crate) fn read(&mut self, task: usize, path: &Path) -> Vec<Line> {
         let tail = self.tails.entry(task).or_default();
         let mut fresh = Vec::new();

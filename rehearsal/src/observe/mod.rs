@@ -27,7 +27,7 @@ use crate::timeline::Timeline;
 use crate::timing;
 use crate::verdict::Judge;
 
-/// The observers of one run.
+/// Samples the state and logs of all tasks in the background during one run.
 pub(crate) struct Observer {
     latest: watch::Receiver<Arc<Sample>>,
     story: Arc<Mutex<Story>>,
@@ -109,12 +109,12 @@ impl Observer {
         *lock(&self.interval) = Some(interval);
     }
 
-    /// A receiver of samples.
+    /// Subscribes to new samples of the tasks' state.
     pub(crate) fn samples(&self) -> watch::Receiver<Arc<Sample>> {
         self.latest.clone()
     }
 
-    /// The newest sample.
+    /// The newest sample of the tasks' state.
     pub(crate) fn latest(&self) -> Arc<Sample> {
         self.latest.borrow().clone()
     }

@@ -11,14 +11,14 @@ use crate::ecs::Ecs;
 use crate::lock;
 use crate::timeline::Timeline;
 
-/// Polling interval.
+/// The interval at which the status page is polled.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of captures, which keeps the report small enough for a browser.
+/// Maximum number of status page captures, which keeps the report small enough for a browser.
 const MOST: usize = 150;
 /// Fields that change constantly and are ignored when comparing captures.
 const RUNNING: [&str; 3] = ["now", "repair", "events"];
 
-/// Records until dropped.
+/// Captures the status page in the background until dropped.
 #[derive(Debug)]
 pub(crate) struct Moments {
     kept: Arc<Mutex<Vec<Value>>>,
@@ -26,7 +26,7 @@ pub(crate) struct Moments {
 }
 
 impl Moments {
-    /// Starts polling.
+    /// Starts polling the status page of a running task.
     pub(crate) fn start(client: reqwest::Client, ecs: Arc<Ecs>, timeline: Arc<Timeline>) -> Self {
         let kept = Arc::new(Mutex::new(Vec::new()));
         let keep = kept.clone();

@@ -8,44 +8,43 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
-    /// Phase name.
+    /// The entrypoint's lifecycle phase, such as `joining` or `member`.
     pub phase: String,
-    /// Why it is in that phase.
+    /// Why the task is in its current phase.
     pub reason: String,
     pub generation: Option<Generation>,
-    /// Whether it reports ready to the load balancer.
+    /// Whether the task reports ready to the load balancer.
     pub ready: bool,
-    /// Why it is or is not ready.
+    /// Why the task is or is not ready.
     pub ready_reason: String,
     /// Active alarms that need an operator's attention.
     pub alarms: Vec<String>,
-    /// The progress of its restore.
+    /// The progress of a restore, as this task reports it.
     pub restore: String,
 }
 
-/// A generation with its token.
+/// Identifies one generation, which is one life of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Generation {
-    /// 1, 2, …
+    /// Generations are numbered from 1.
     pub number: u64,
-    /// Random token.
+    /// A random token that distinguishes generations with the same number.
     pub token: String,
 }
 
 /// Qdrant's Raft state (`GET /cluster`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Raft {
-    /// Its peer id.
+    /// This node's own peer id.
     pub peer_id: u64,
     /// URIs of all known peers, by id.
     pub peers: BTreeMap<u64, String>,
-    /// The leader it follows; `None` for `null` and 0.
+    /// The leader's peer id; `None` if Qdrant reports `null` or 0.
     pub leader: Option<u64>,
     pub is_voter: bool,
-    /// Newest committed entry.
+    /// The Raft commit index.
     pub commit: u64,
-    /// Raft term.
     pub term: u64,
 }
 
@@ -59,18 +58,18 @@ pub(crate) struct View {
     pub address: String,
     /// Zone letter.
     pub zone: String,
-    /// Whether its process is running.
+    /// Whether the task's process is running.
     pub running: bool,
-    /// Whether the scenario has paused it.
+    /// Whether the scenario has paused or partitioned the task.
     pub paused: bool,
     pub status: Option<Status>,
     pub raft: Option<Raft>,
-    /// The generation recorded in its cluster metadata.
+    /// The generation recorded in the cluster metadata of this task's Qdrant.
     pub formed: Option<Generation>,
 }
 
 impl View {
-    /// The phase, or `silent` if the task did not respond, or `gone` if it has no process.
+    /// The task's phase, or else `gone` (no process), `paused`, or `silent` (no response).
     pub(crate) fn phase(&self) -> &str {
         match (&self.status, self.running, self.paused) {
             (_, false, _) => "gone",
@@ -80,25 +79,25 @@ impl View {
         }
     }
 
-    /// Whether it reports the `member` phase or readiness.
+    /// Whether the task is in the `member` phase or reports ready.
     pub(crate) fn serves(&self) -> bool {
         self.status
             .as_ref()
             .is_some_and(|status| status.phase == "member" || status.ready)
     }
 
-    /// Whether its Qdrant is a voter of a formed generation.
+    /// Whether the task's Qdrant is a Raft voter in a generation that has formed.
     pub(crate) fn votes(&self) -> bool {
         self.formed.is_some() && self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
 
-    /// Whether it reports ready.
+    /// Whether the task reports ready to the load balancer.
     pub(crate) fn ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.ready)
     }
 }
 
-/// All tasks at one moment.
+/// The observed state of all tasks at one point in time.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Sample {
     /// Seconds since the start of the run when the requests were sent.

@@ -8,46 +8,46 @@ use super::logs::Line;
 use super::sample::{Generation, Sample, View};
 use crate::timeline::{Kind, Timeline};
 
-/// A task in one phase.
+/// A period that a task spent in one lifecycle phase.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Span {
-    /// Seconds since the start of the run.
+    /// Start time, in seconds since the start of the run.
     pub from: f64,
     /// End time, or the time of the latest sample if the phase is ongoing.
     pub to: f64,
-    /// Phase name.
+    /// The lifecycle phase, such as `joining` or `member`.
     pub phase: String,
     /// The reasons reported during the phase, in order.
     pub reasons: Vec<String>,
-    /// Its generation in that phase.
+    /// The number of the generation that the task belonged to during this phase.
     pub generation: Option<u64>,
 }
 
 /// When a task first reached each state, in seconds since the start of the run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Milestones {
-    /// The control port responded.
+    /// When the entrypoint's control port first responded.
     pub answered: Option<f64>,
-    /// Qdrant responded.
+    /// When Qdrant first responded.
     pub qdrant: Option<f64>,
-    /// A voter of a formed generation.
+    /// When Qdrant was first seen as a voter in a generation that has formed.
     pub voter: Option<f64>,
-    /// Ready for the load balancer.
+    /// When the task first reported ready.
     pub ready: Option<f64>,
-    /// The process had exited.
+    /// When the task's process was first seen to have exited.
     pub gone: Option<f64>,
 }
 
 /// The history of one task.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct TaskStory {
-    /// Its zone letter.
+    /// The letter of the task's Availability Zone.
     pub zone: String,
     pub address: String,
-    /// Phases in order.
+    /// The task's lifecycle phases in chronological order.
     pub spans: Vec<Span>,
     pub milestones: Milestones,
-    /// Its Qdrant's peer id.
+    /// The peer id of the task's Qdrant.
     pub peer_id: Option<u64>,
 }
 
@@ -62,11 +62,11 @@ pub(crate) struct Mark<T> {
 /// The history of all tasks and of the cluster.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Story {
-    /// By task number.
+    /// Each task's history, by task number.
     pub tasks: BTreeMap<usize, TaskStory>,
-    /// Changes of the leader: task number, or none.
+    /// Each change of the Raft leader, with the new leader's task number or `None`.
     pub leaders: Vec<Mark<Option<usize>>>,
-    /// Changes of the set of generations that serve.
+    /// Each change in which generations are serving. More than one at a time is a split brain.
     pub generations: Vec<Mark<Vec<Generation>>>,
     /// Changes of the number of voters.
     pub voters: Vec<Mark<usize>>,
@@ -76,7 +76,7 @@ pub(crate) struct Story {
     pub events: BTreeMap<String, BTreeMap<String, usize>>,
     /// Time of the latest sample.
     pub end: f64,
-    /// Number of samples.
+    /// How many samples the observer has taken.
     pub looks: usize,
 }
 
@@ -143,7 +143,7 @@ impl Story {
                 }
                 let known = last.reasons.iter().any(|known| known == reason);
                 last.reasons.push(reason.into());
-                // Reasons may alternate for a long time, so print each only once.
+                // A task may alternate between the same reasons for a long time, so print each reason only once.
                 return (!known).then(|| (phase.to_owned(), reason.to_owned()));
             }
         }

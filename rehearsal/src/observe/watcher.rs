@@ -21,19 +21,19 @@ use crate::verdict::copies::Watch;
 pub(crate) struct Harm {
     /// Tasks that were killed, or paused and are not repaired yet.
     pub tasks: BTreeSet<usize>,
-    /// Replicas on live tasks that Qdrant itself deactivated, across all views.
+    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
     pub deactivated: usize,
     /// Minimum number of replicas per shard while no fault is active.
     pub least: Option<usize>,
     /// Seconds during which a shard transfer was running.
     pub transferring: f64,
-    /// A total loss is in progress: until it is repaired, collections may be created and recreated.
+    /// Whether a total loss is in progress. Until it is repaired, collections may be dropped and recreated.
     pub lost: bool,
     /// Collections being restored, which may be dropped and recreated.
     pub unpromised: BTreeSet<String>,
 }
 
-/// The watcher of one run.
+/// Samples replica placement in the background during one run, and checks it against the invariants.
 pub(crate) struct Watcher {
     latest: watch::Receiver<Arc<Look>>,
     harm: Arc<Mutex<Harm>>,
@@ -106,12 +106,12 @@ impl Watcher {
         })
     }
 
-    /// Subscribes to the samples.
+    /// Subscribes to new samples of the replica placement.
     pub(crate) fn looks(&self) -> watch::Receiver<Arc<Look>> {
         self.latest.clone()
     }
 
-    /// The latest sample.
+    /// The latest sample of the replica placement.
     pub(crate) fn latest(&self) -> Arc<Look> {
         self.latest.borrow().clone()
     }
@@ -148,7 +148,7 @@ impl Watcher {
         harm.lost = false;
     }
 
-    /// Replicas on live tasks that Qdrant deactivated, across all views.
+    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
     pub(crate) fn deactivated(&self) -> usize {
         lock(&self.harm).deactivated
     }

@@ -1,4 +1,4 @@
-//! Computes the measurements of a case from its recorded history.
+//! Computes the measurements of a scenario case from its recorded history.
 
 use std::collections::BTreeMap;
 

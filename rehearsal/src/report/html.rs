@@ -142,7 +142,7 @@ fn section(html: &mut String, case: &CaseReport) {
     html.push_str("</ol></details></section>");
 }
 
-/// Embeds the recorded states in the entrypoint's status page. Returns `None` if none were recorded.
+/// Embeds the recorded cluster states in the entrypoint's status page. Returns `None` if none were recorded.
 fn replay(moments: &[serde_json::Value]) -> Option<String> {
     const PLACE: &str = "<script id=\"recorded\" type=\"application/json\">";
     if moments.is_empty() {

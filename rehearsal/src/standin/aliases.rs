@@ -5,20 +5,20 @@ use serde::{Deserialize, Serialize};
 use super::error::ApiError;
 use super::model::Model;
 
-/// One step of a change, in the form of the REST API.
+/// One action of an alias update request, in the format of Qdrant's REST API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
 pub(crate) enum AliasChange {
-    /// Replaces an existing alias with the same name.
+    /// Creates an alias, replacing any existing alias with the same name.
     #[serde(rename = "create_alias")]
     Create {
         alias_name: String,
         collection_name: String,
     },
-    /// Succeeds even if the alias does not exist.
+    /// Deletes an alias, and succeeds even if it does not exist.
     #[serde(rename = "delete_alias")]
     Delete { alias_name: String },
-    /// Fails if the alias does not exist.
+    /// Renames an alias, and fails if it does not exist.
     #[serde(rename = "rename_alias")]
     Rename {
         old_alias_name: String,
@@ -32,7 +32,7 @@ impl Model {
         self.aliases.get(name).map_or(name, String::as_str)
     }
 
-    /// Applies the changes in order. Those before a rejected one remain applied.
+    /// Applies alias changes in order. If one is rejected, the earlier changes remain applied.
     pub(super) fn change_aliases(&mut self, changes: &[AliasChange]) -> Result<(), ApiError> {
         for change in changes {
             match change {

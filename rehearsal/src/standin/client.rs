@@ -9,10 +9,10 @@ use super::error::ApiError;
 use super::node::Node;
 use super::settings::Settings;
 
-/// Why a call failed.
+/// Why a call to another peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// No connection.
+    /// The connection to the peer could not be established.
     #[error("Failed to create timeout channel: {uri}")]
     Connect { uri: String, source: reqwest::Error },
     /// The response was missing or could not be parsed.
@@ -24,7 +24,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// Converts to the error for our own caller. A write fence rejection is passed through unchanged.
+    /// Converts this into the error to return to the client. A write fence rejection is passed through unchanged.
     pub(crate) fn into_api(self) -> ApiError {
         match self {
             Self::Refused(why) if why.is_behind() => why,
@@ -33,7 +33,7 @@ impl CallError {
     }
 }
 
-/// A client with Qdrant's connection timeout.
+/// Builds the HTTP client for calls to peers, with the given connection timeout.
 pub(crate) fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
         .connect_timeout(connect)
@@ -41,7 +41,7 @@ pub(crate) fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> 
         .build()
 }
 
-/// Call a peer, with the client and key of this node.
+/// Calls a peer, using this node's HTTP client and API key.
 pub(crate) async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
     node: &Node,
     uri: &str,

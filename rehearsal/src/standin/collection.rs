@@ -6,14 +6,14 @@ use super::error::ApiError;
 use super::model::{Collection, Effect, ReplicaState, Transfer, no_transfer};
 
 impl Collection {
-    /// A transfer by its key.
+    /// Finds a running transfer by its shard, source peer and target peer.
     pub(crate) fn transfer(&self, shard_id: u32, from: u64, to: u64) -> Option<&Transfer> {
         self.transfers
             .iter()
             .find(|t| (t.shard_id, t.from, t.to) == (shard_id, from, to))
     }
 
-    /// Overwrites the given parameters and keeps the others.
+    /// Overwrites the given collection parameters and keeps the others.
     pub(super) fn set_params(&mut self, new: &Value) {
         if let (Some(params), Some(new)) = (self.params.as_object_mut(), new.as_object()) {
             params.extend(new.clone());
@@ -31,7 +31,7 @@ impl Collection {
         )
     }
 
-    /// State of one replica.
+    /// The state of the shard's replica on `peer`, if it has one.
     pub(crate) fn replica(&self, shard_id: u32, peer: u64) -> Option<ReplicaState> {
         self.shards.get(&shard_id)?.get(&peer).copied()
     }
@@ -44,7 +44,7 @@ impl Collection {
         active(peer) && !replicas.keys().any(|id| *id != peer && active(*id))
     }
 
-    /// A replica that is not listed is added (upstream collection/mod.rs:426-463).
+    /// Sets a replica's state, adding the replica if it does not exist (upstream collection/mod.rs:426-463).
     pub(super) fn set_replica(
         &mut self,
         name: &str,

@@ -35,7 +35,7 @@ impl Collection {
         self.merge("metadata", changes);
     }
 
-    /// Change some fields of strict mode.
+    /// Merges fields into the collection's strict mode configuration.
     pub(crate) fn set_limits(&mut self, changes: &Value) {
         self.merge("strict_mode_config", changes);
     }
@@ -65,7 +65,7 @@ impl Collection {
     }
 }
 
-/// All of `config` except `params`.
+/// Builds the collection's `config`, except for `params`, from a create-collection request.
 pub(crate) fn settings(request: &Value) -> Result<Value, ApiError> {
     let hnsw = section(request, &["hnsw_config"])?;
     let optimizers = section(request, &["optimizers_config", "optimizer_config"])?;
@@ -132,7 +132,7 @@ pub(crate) fn as_given(request: &Value, params: &mut Map<String, Value>) -> Resu
     Ok(())
 }
 
-/// The object under the first of these names that is present.
+/// The request's JSON object under the first of `names` that is present.
 fn section<'a>(
     request: &'a Value,
     names: &[&str],

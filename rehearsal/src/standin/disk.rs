@@ -12,12 +12,11 @@ use serde_json::{Value, json};
 use super::model::Collection;
 use super::raft::message::Entry;
 
-/// `state` of `raft_state.json`.
+/// The `state` field of `raft_state.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RaftState {
-    /// Term, vote, commit.
     pub hard_state: HardState,
-    /// Configuration as applied.
+    /// The Raft voters and learners as of the last applied entry.
     pub conf_state: ConfState,
 }
 
@@ -44,32 +43,28 @@ pub(crate) struct ConfState {
     pub auto_leave: bool,
 }
 
-/// `raft_state.json` (upstream consensus/persistent.rs:30-57).
+/// The contents of `raft_state.json` (upstream consensus/persistent.rs:30-57).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Persistent {
-    /// Raft's state.
     pub state: RaftState,
-    /// Always zero here: the log is kept from its first entry on.
+    /// Always term 0 and index 0, because the stand-in never compacts its Raft log.
     #[serde(default)]
     pub latest_snapshot_meta: Value,
-    /// First committed entry that is not applied, and the last one.
+    /// The first and last index of the Raft entries that are committed but not yet applied.
     #[serde(default)]
     pub apply_progress_queue: Value,
-    /// The first peer of the cluster.
+    /// The id of the peer that bootstrapped the cluster.
     pub first_voter: Option<u64>,
-    /// Peer addresses.
     pub peer_address_by_id: BTreeMap<u64, String>,
-    /// Unused here.
+    /// Each peer's Qdrant version. The stand-in writes this field but never reads it.
     #[serde(default)]
     pub peer_metadata_by_id: BTreeMap<u64, Value>,
-    /// Cluster metadata.
     #[serde(default)]
     pub cluster_metadata: BTreeMap<String, Value>,
-    /// This peer.
     pub this_peer_id: u64,
 }
 
-/// The storage directory.
+/// Reads and writes the consensus files in the stand-in's storage directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
     root: PathBuf,
@@ -77,7 +72,7 @@ pub(crate) struct Disk {
 }
 
 impl Persistent {
-    /// Index of the last entry that was applied.
+    /// The index of the last applied Raft entry.
     pub(crate) fn applied(&self) -> u64 {
         let first = self.apply_progress_queue.get(0).and_then(Value::as_u64);
         first.map_or(0, |first| first.saturating_sub(1))
@@ -119,7 +114,7 @@ impl Disk {
         replace(&self.state_path(), &serde_json::to_vec(state)?)
     }
 
-    /// Reads the log. A last line truncated by a kill was never acknowledged and is dropped.
+    /// Reads the Raft log. A last line truncated by a kill was never acknowledged and is dropped.
     pub(crate) fn load_log(&self) -> io::Result<Vec<Entry>> {
         let Ok(text) = fs::read_to_string(self.log_path()) else {
             return Ok(Vec::new());
@@ -137,7 +132,7 @@ impl Disk {
         Ok(log)
     }
 
-    /// Writes the log from index `first`, replacing the file's entries from there on.
+    /// Writes the Raft log from index `first` on, replacing those entries in the file, which has `held` entries.
     pub(crate) fn save_log(&mut self, log: &[Entry], first: u64, held: u64) -> io::Result<()> {
         if first <= held {
             self.log = None;

@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 /// An error and its HTTP status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ApiError {
-    /// HTTP status.
     pub status: u16,
-    /// The text after `status.error`.
+    /// The text of `status.error` in the response body.
     pub message: String,
 }
 
@@ -21,42 +20,42 @@ impl ApiError {
         }
     }
 
-    /// 400, the request contradicts the state.
+    /// HTTP 400: the request conflicts with the cluster's state.
     pub(crate) fn bad_request(why: impl fmt::Display) -> Self {
         Self::new(400, "Bad request", why)
     }
 
-    /// 400, a value is wrong.
+    /// HTTP 400: the request contains an invalid value.
     pub(crate) fn bad_input(why: impl fmt::Display) -> Self {
         Self::new(400, "Wrong input", why)
     }
 
-    /// 404.
+    /// HTTP 404.
     pub(crate) fn not_found(why: impl fmt::Display) -> Self {
         Self::new(404, "Not found", why)
     }
 
-    /// 408.
+    /// HTTP 408.
     pub(crate) fn timeout(why: impl fmt::Display) -> Self {
         Self::new(408, "Timeout", why)
     }
 
-    /// 409.
+    /// HTTP 409.
     pub(crate) fn conflict(why: impl fmt::Display) -> Self {
         Self::new(409, "Wrong input", why)
     }
 
-    /// 412, the caller must apply more of the Raft log first.
+    /// HTTP 412: the write fence requires the sender to apply more of the Raft log first.
     pub(crate) fn behind(why: impl fmt::Display) -> Self {
         Self::new(412, "Behind", why)
     }
 
-    /// Whether it is [`ApiError::behind`].
+    /// Whether this error is a write fence rejection ([`ApiError::behind`]).
     pub(crate) fn is_behind(&self) -> bool {
         self.status == 412
     }
 
-    /// 500.
+    /// HTTP 500: an internal error.
     pub(crate) fn service(why: impl fmt::Display) -> Self {
         Self::new(500, "Service internal error", why)
     }

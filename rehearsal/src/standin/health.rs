@@ -1,4 +1,5 @@
-//! `/readyz`: a latch that advances only when polled and never resets (upstream src/common/health.rs).
+//! Qdrant's `/readyz`: its check progresses only when polled, and once ready it stays ready (upstream
+//! src/common/health.rs).
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Starts as not ready. `joined` is whether this process has just joined a cluster.
+    /// Starts the readiness check in the background. `joined` is whether this process has just joined a cluster.
     pub(crate) fn spawn(node: &Arc<Node>, joined: bool) -> Arc<Self> {
         let health = Arc::new(Self::default());
         let (node, task) = (Arc::clone(node), Arc::clone(&health));
@@ -35,7 +36,7 @@ impl Health {
         health
     }
 
-    /// Polls once, waiting up to half a second for readiness.
+    /// Handles one `/readyz` request, waiting up to half a second for readiness.
     pub(crate) async fn poll(&self) -> bool {
         if self.ready.load(Ordering::Relaxed) {
             return true;

@@ -17,7 +17,7 @@ const TEXT: [&str; 8] = [
     "stopwords",
     "stemmer",
 ];
-/// Parameters that are not booleans.
+/// Payload index parameters that are not booleans.
 const NO_SWITCH: [&str; 6] = [
     "memory",
     "tokenizer",
@@ -27,7 +27,7 @@ const NO_SWITCH: [&str; 6] = [
     "stemmer",
 ];
 
-/// A type's additional parameters, and the defaults that Qdrant reports even when they are unset.
+/// An index type's additional parameters, and the defaults that Qdrant reports even when they are unset.
 fn fields(data_type: &str) -> Option<(&'static [&'static str], Value)> {
     Some(match data_type {
         "keyword" => (&["is_tenant", "prefix"], json!({})),

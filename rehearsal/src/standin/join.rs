@@ -84,7 +84,7 @@ async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply> {
         })
 }
 
-/// After a restart with a new address, announces it to the known peers, or exits with an error.
+/// If this peer restarted with a new address, announces that address to a known peer. Failure is fatal.
 async fn move_address(
     settings: &Settings,
     client: &reqwest::Client,

@@ -34,7 +34,7 @@ pub(crate) enum Selector {
 }
 
 impl Selector {
-    /// The selected keys.
+    /// The selected shard keys.
     pub(crate) fn keys(&self) -> &[ShardKey] {
         match self {
             Self::One(key) => std::slice::from_ref(key),
@@ -55,7 +55,7 @@ impl Collection {
         self.keys.iter().filter_map(of).collect()
     }
 
-    /// The shards among which a write with this key is spread.
+    /// The shards across which the points of a write with this shard key are distributed.
     pub(crate) fn ring(&self, key: Option<&ShardKey>) -> Result<Vec<u32>, ApiError> {
         let Some(key) = key else {
             return match self.is_custom() {
@@ -92,7 +92,7 @@ impl Collection {
         Ok(shards)
     }
 
-    /// Whether every replica of the shards of this key is Active.
+    /// Whether every replica of this shard key's shards is Active.
     pub(crate) fn key_is_active(&self, key: &ShardKey) -> bool {
         let shards = self.of_key(key);
         let replicas = shards.iter().filter_map(|id| self.shards.get(id)).flatten();
@@ -100,8 +100,8 @@ impl Collection {
         states.all(|state| state == ReplicaState::Active)
     }
 
-    /// New shard ids continue after the current highest, starting at 1, so the ids of a deleted key can be reused by
-    /// another key.
+    /// Creates a shard key's shards. Their ids continue after the current highest, starting at 1, so the ids of a
+    /// deleted key can be reused by another key.
     pub(super) fn create_key(
         &mut self,
         name: &str,
@@ -136,8 +136,8 @@ impl Collection {
         Ok(effects)
     }
 
-    /// Once committed, dropping a missing key is not an error. Transfers of its shards stay listed until their source
-    /// aborts them.
+    /// Deletes a shard key's shards. A missing key is not an error once the operation is committed. Transfers of these
+    /// shards stay listed until their source aborts them.
     pub(super) fn drop_key(
         &mut self,
         name: &str,

@@ -2,7 +2,7 @@
 //! the part of the REST API that the entrypoint uses, and runs a real replicated log over the p2p port. Its peer
 //! protocol is not Qdrant's, so it cannot join a real cluster.
 //!
-//! It must not be more forgiving than Qdrant: it has to reject, lose and delay whatever Qdrant does. The conformance
+//! The stand-in must not be more forgiving than Qdrant: it rejects, loses and delays what Qdrant does. The conformance
 //! suite (`tests/conformance.rs`) runs the same tests against it and the real binary.
 
 mod aliases;
@@ -91,7 +91,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// One log line in Qdrant's form, on stdout.
+/// Prints one log line to stdout in Qdrant's format.
 fn log(level: &str, message: &str) {
     say(&format!(
         "{}  {level} standin: {message}",

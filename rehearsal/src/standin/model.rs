@@ -14,20 +14,20 @@ use crate::standin::raft::message::ConfChange;
 /// State of a replica, as Qdrant spells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReplicaState {
-    /// Complete and readable.
+    /// The replica is complete and readable.
     Active,
-    /// Missed a write; receives no reads or writes.
+    /// The replica missed a write and receives no reads or writes.
     Dead,
-    /// Takes writes while it is being filled.
+    /// The replica accepts writes while a transfer fills it.
     Partial,
-    /// Just created, not reported yet.
+    /// The replica was just created, and its peer has not reported it as Active yet.
     Initializing,
-    /// Being replaced by a transfer; receives no writes.
+    /// A transfer is replacing the replica, which receives no writes.
     Recovery,
 }
 
 impl ReplicaState {
-    /// Whether writes are sent to it.
+    /// Whether a replica in this state receives writes.
     pub(crate) fn updatable(self) -> bool {
         matches!(self, Self::Active | Self::Partial | Self::Initializing)
     }
@@ -36,7 +36,6 @@ impl ReplicaState {
 /// A shard transfer from one peer to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Transfer {
-    /// Shard number.
     pub shard_id: u32,
     /// Source peer.
     pub from: u64,
@@ -44,9 +43,9 @@ pub(crate) struct Transfer {
     pub to: u64,
     /// True to replicate, false to move (the source replica is dropped at the end).
     pub sync: bool,
-    /// Transfer method.
+    /// Qdrant's transfer method: `snapshot`, `stream_records` or `wal_delta`.
     pub method: String,
-    /// Distinguishes it from an earlier transfer between the same peers (patch `write-fence`).
+    /// Distinguishes this transfer from an earlier one between the same peers (patch `write-fence`).
     pub id: u64,
 }
 
@@ -54,9 +53,9 @@ pub(crate) struct Transfer {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
 pub(crate) enum Op {
-    /// Set (or with null: remove) a metadata key.
+    /// Set a cluster metadata key, or remove it if the value is null.
     SetMetadata { key: String, value: Value },
-    /// Create a collection with a finished distribution.
+    /// Create a collection whose replica placement the proposer has already chosen.
     CreateCollection {
         name: String,
         params: Value,
@@ -65,7 +64,7 @@ pub(crate) enum Op {
         shards: BTreeMap<u32, Vec<u64>>,
         uuid: u64,
     },
-    /// Change some of the parameters of a collection, and fields of its metadata.
+    /// Change some of a collection's parameters, metadata or strict mode settings.
     UpdateCollection {
         name: String,
         params: Value,
@@ -74,7 +73,6 @@ pub(crate) enum Op {
         #[serde(default)]
         limits: Value,
     },
-    /// Delete a collection.
     DeleteCollection { name: String },
     /// Apply alias changes in order.
     ChangeAliases { changes: Vec<AliasChange> },
@@ -84,18 +82,18 @@ pub(crate) enum Op {
         field: String,
         schema: Value,
     },
-    /// Delete an index.
+    /// Delete a payload index.
     DropIndex { collection: String, field: String },
-    /// Create a key's shards on these peers. Without a state they start like replicas of a new collection.
+    /// Create a shard key's shards on these peers. Without a `state`, their replicas start as Initializing.
     CreateShardKey {
         collection: String,
         key: ShardKey,
         placement: Vec<Vec<u64>>,
         state: Option<ReplicaState>,
     },
-    /// Delete a key with all of its shards.
+    /// Delete a shard key with all of its shards.
     DropShardKey { collection: String, key: ShardKey },
-    /// Set the state of a replica; with `from` only if it has that state.
+    /// Set the state of a replica. If `from` is given, the replica must currently be in that state.
     SetReplica {
         collection: String,
         shard_id: u32,
@@ -109,17 +107,15 @@ pub(crate) enum Op {
         shard_id: u32,
         peer: u64,
     },
-    /// Start a transfer.
     StartTransfer {
         collection: String,
         transfer: Transfer,
     },
-    /// A transfer is complete.
+    /// Complete a shard transfer, which makes the target replica Active.
     FinishTransfer {
         collection: String,
         transfer: Transfer,
     },
-    /// Abort a transfer.
     AbortTransfer {
         collection: String,
         shard_id: u32,
@@ -134,7 +130,7 @@ pub(crate) enum Op {
         to: u64,
         method: String,
     },
-    /// The full state of a re-initialised peer; stands in for Qdrant's Raft snapshot.
+    /// Replace the whole replicated state after a `--reinit`; stands in for Qdrant's Raft snapshot.
     Restore(Box<Model>),
 }
 
@@ -145,7 +141,7 @@ pub(crate) enum Effect {
     /// Create the collection's directory. Every peer has one, even without a replica, and a removed peer keeps it
     /// (upstream toc/collection_meta_ops.rs; replica_set `remove_local` clears only the points).
     MakeFolder { collection: String },
-    /// The collection was deleted, and its directory with it.
+    /// Remove the directory of a deleted collection.
     RemoveFolder { collection: String },
     /// Create an empty local replica.
     ClearShard { collection: String, shard_id: u32 },
@@ -156,18 +152,18 @@ pub(crate) enum Effect {
         collection: String,
         transfer: Transfer,
     },
-    /// Open the files of all replicas we hold.
+    /// Open the files of all local replicas.
     OpenShards,
     /// Report the local replica as Dead, because its data does not match its recorded state.
     ReportDead { collection: String, shard_id: u32 },
 }
 
-/// One collection.
+/// The replicated state of one collection.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Collection {
     /// `config.params` as shown by the API.
     pub params: Value,
-    /// The rest of `config`.
+    /// The collection's `config` except for `params`.
     #[serde(default)]
     pub settings: Value,
     /// Payload indexes by field.
@@ -175,16 +171,16 @@ pub(crate) struct Collection {
     pub indexes: BTreeMap<String, Value>,
     /// Replicas by shard and peer.
     pub shards: BTreeMap<u32, BTreeMap<u64, ReplicaState>>,
-    /// The key of each shard, with custom sharding.
+    /// The shard key of each shard, with custom sharding.
     #[serde(default)]
     pub keys: BTreeMap<u32, ShardKey>,
     /// Transfers in progress.
     pub transfers: Vec<Transfer>,
-    /// Distinguishes it from an earlier collection with the same name.
+    /// Distinguishes this collection from an earlier one with the same name.
     pub uuid: u64,
 }
 
-/// The replicated state.
+/// The cluster state that Raft replicates to every peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Model {
     /// Peer addresses; URIs end with a slash.
@@ -212,7 +208,7 @@ impl Model {
             .ok_or_else(|| no_collection(name))
     }
 
-    /// Each peer's version metadata. The stand-in knows it as soon as the peer is listed.
+    /// Each peer's version metadata. Unlike Qdrant, the stand-in knows it as soon as the peer has joined.
     pub(crate) fn known_versions(&self) -> BTreeMap<u64, Value> {
         let known = self.peers.keys();
         known
@@ -220,7 +216,7 @@ impl Model {
             .collect()
     }
 
-    /// Whether a peer is listed with any replica.
+    /// Whether the peer has a replica of any shard.
     pub(crate) fn peer_has_shards(&self, peer: u64) -> bool {
         self.collections
             .values()
@@ -269,7 +265,7 @@ impl Model {
         effects
     }
 
-    /// Apply a committed operation on peer `me`.
+    /// Applies a committed operation on peer `me`, and returns the local work that it requires.
     pub(crate) fn apply(&mut self, op: &Op, me: u64) -> Result<Vec<Effect>, ApiError> {
         match op {
             Op::SetMetadata { key, value } => {

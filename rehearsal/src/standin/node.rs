@@ -20,17 +20,17 @@ use super::raft::{Conf, Raft, Role};
 use super::settings::Settings;
 use super::{data, log, unpatched};
 
-/// How long a proposal may take (upstream common/defaults.rs:24).
+/// The default timeout for a Raft proposal to be applied (upstream common/defaults.rs:24).
 pub(crate) const META_OP_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a peer's consensus no longer runs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Stopped {
-    /// It was removed from the cluster.
+    /// The peer was removed from the cluster.
     Removed,
-    /// An entry could not be applied.
+    /// A Raft entry could not be applied.
     Failed(String),
-    /// Its thread panicked or is deadlocked; the status still reports `working`.
+    /// The consensus thread panicked or is deadlocked; `GET /cluster` still reports it as `working`.
     Panicked,
 }
 
@@ -46,19 +46,18 @@ struct Waiting {
 /// The peer's mutable state.
 #[derive(Debug)]
 pub(crate) struct Inner {
-    /// Consensus.
     pub raft: Raft,
-    /// Replicated state as applied.
+    /// The replicated state as of the last applied Raft entry.
     pub model: Model,
-    /// The first peer of the cluster.
+    /// The id of the peer that bootstrapped the cluster.
     pub first_voter: u64,
-    /// Leader as of the last change of role or leader; `None` before the first one.
+    /// The leader's id as of the last change of role or leader; `None` until such a change has happened.
     pub leader: Option<u64>,
-    /// Failed deliveries by address.
+    /// Raft messages that could not be delivered, by peer address.
     pub failures: BTreeMap<String, Failure>,
-    /// Set when consensus has ended on this peer.
+    /// Why consensus has stopped on this peer, if it has.
     pub stopped: Option<Stopped>,
-    /// When consensus last did anything.
+    /// The time of the last consensus activity, which `GET /cluster` reports.
     pub last_update: jiff::Timestamp,
     /// Replicas (collection, shard, peer) that missed a write and are to be marked Dead.
     pub disabled: HashMap<(String, u32, u64), Instant>,
@@ -66,9 +65,9 @@ pub(crate) struct Inner {
     pub asked: HashMap<(String, u32), Instant>,
     /// The write fences of the local replicas.
     pub fences: Fences,
-    /// Shards (collection, shard) for which a write of this process got past tick 0.
+    /// The shards (collection, shard) for which this process has already sent its first write, with clock tick 0.
     pub clocks: HashSet<(String, u32)>,
-    /// The collection of each running recovery of a collection snapshot.
+    /// The collection name of each collection snapshot recovery in progress.
     pub recoveries: Vec<String>,
     unpatched: bool,
     soft: (Role, u64),
@@ -80,18 +79,17 @@ pub(crate) struct Inner {
     outboxes: HashMap<u64, mpsc::Sender<(String, Message)>>,
 }
 
-/// One peer.
+/// One running stand-in peer.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Our id.
+    /// This node's peer id.
     pub id: u64,
-    /// How we were started.
     pub settings: Settings,
-    /// Connections to peers.
+    /// The HTTP client for calls to other peers.
     pub client: reqwest::Client,
-    /// Points of our replicas.
+    /// The points of the local replicas.
     pub shards: Shards,
-    /// Index that is applied here.
+    /// The index of the last Raft entry that this peer has applied.
     pub applied: watch::Sender<u64>,
     leader_known: watch::Sender<bool>,
     inner: Mutex<Inner>,
@@ -166,12 +164,12 @@ impl Node {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the state under the lock.
+    /// Reads the peer's mutable state under the lock.
     pub(crate) fn read<R>(&self, look: impl FnOnce(&Inner) -> R) -> R {
         look(&self.lock())
     }
 
-    /// Changes the state, then persists, sends and applies whatever results from the change.
+    /// Changes the peer's state, then persists, sends and applies the resulting Raft entries and messages.
     pub(crate) fn change<R>(self: &Arc<Self>, act: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.lock();
         let result = act(&mut inner);
@@ -194,7 +192,7 @@ impl Node {
         result
     }
 
-    /// Propose without waiting.
+    /// Proposes an operation to Raft without waiting for it to be applied.
     pub(crate) fn propose(self: &Arc<Self>, payload: Payload) -> Result<(), ApiError> {
         self.change(|inner| {
             inner.running()?;
@@ -278,7 +276,7 @@ impl Inner {
         }
     }
 
-    /// Persist, then send, then apply, until nothing is left to do.
+    /// Persists the Raft state, sends its messages and applies committed entries, in that order, until no work is left.
     fn settle(&mut self, node: &Arc<Node>) -> io::Result<Vec<Effect>> {
         let mut effects = Vec::new();
         while self.stopped.is_none() {
@@ -330,7 +328,7 @@ impl Inner {
         Ok(effects)
     }
 
-    /// Takes the collections from the leader's Raft snapshot.
+    /// Replaces the collections' state with the leader's, as loading its Raft snapshot would.
     pub(crate) fn load_raft_snapshot(&mut self, me: u64) {
         let applied = self.raft.log().iter().take(self.raft.applied as usize);
         self.model.collections = unpatched::leaders_state(applied, me).collections;
@@ -352,7 +350,7 @@ impl Inner {
         self.last_update = jiff::Timestamp::now();
     }
 
-    /// Applies one entry and notifies the callers waiting for it.
+    /// Applies one committed Raft entry and notifies the callers waiting for it.
     fn apply(&mut self, me: u64, index: u64, payload: &Payload) -> Vec<Effect> {
         let change = match payload {
             Payload::Conf(change) => Some(change),

@@ -10,9 +10,9 @@ use super::client;
 use super::node::Node;
 use super::raft::message::Message;
 
-/// `cluster.consensus.message_timeout_ticks` of 100 ms.
+/// The timeout for delivering Raft messages: `cluster.consensus.message_timeout_ticks` at 100 ms per tick.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// `cluster.consensus.max_message_queue_size`.
+/// The capacity of each peer's Raft message queue: `cluster.consensus.max_message_queue_size`.
 const QUEUE: usize = 100;
 
 /// Failed Raft messages to one address since the last success.
@@ -23,7 +23,8 @@ pub(crate) struct Failure {
     latest_error_timestamp: jiff::Timestamp,
 }
 
-/// Starts the delivery task for a peer. It exits once the sender is dropped and the queue is empty.
+/// Starts the Tokio task that delivers Raft messages to a peer. It exits once the sender is dropped and the queue is
+/// empty.
 pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)> {
     let (sender, mut queue) = mpsc::channel::<(String, Message)>(QUEUE);
     let node = Arc::clone(node);

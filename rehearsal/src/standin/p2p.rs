@@ -1,4 +1,4 @@
-//! The port between peers: consensus messages, joining, and writes and reads of shards.
+//! The peer-to-peer API: Raft messages, join requests, and writes and reads of replicas.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ async fn who_is(State(node): State<Arc<Node>>, Json(id): Json<u64>) -> Answer<St
     ))
 }
 
-/// Our commit index; with an index, only once that is applied here (at most 10 s).
+/// Returns this peer's Raft commit index. If the request gives an index, first waits up to 10 s to apply it.
 async fn commit(State(node): State<Arc<Node>>, Json(at): Json<Option<u64>>) -> Answer<CommitReply> {
     if let Some(at) = at {
         let mut applied = node.applied.subscribe();
@@ -119,7 +119,7 @@ async fn grpc(
     Path((service, method)): Path<(String, String)>,
     body: Bytes,
 ) -> Response {
-    // The message follows a flag for compression and its length.
+    // Skip the 5-byte gRPC frame header: a compression flag and the message length.
     match data::grpc::call(&node, &service, &method, body.get(5..).unwrap_or_default()).await {
         Ok(message) => ([("grpc-status", "0")], data::protobuf::frame(&message)).into_response(),
         Err(error) => [

@@ -16,7 +16,7 @@ use super::raft::message::{ConfChange, Entry, Payload};
 use super::serve::Fatal;
 use super::settings::Settings;
 
-/// Rewrites the on-disk state as re-initialised.
+/// Rewrites the on-disk Raft state as `--reinit` does.
 pub(crate) fn reinit(
     settings: &Settings,
     disk: &mut Disk,
@@ -105,8 +105,8 @@ fn join_anew(
     Ok(())
 }
 
-/// A peer with an empty log proposes the collections it holds and declares its replicas Active, even if they had missed
-/// writes.
+/// After a re-initialisation, proposes the collections that this peer held before, and declares its replicas Active
+/// even if they had missed writes.
 pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
     let me = node.id;
     for (name, collection) in held {
@@ -114,7 +114,7 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
             replicas.contains_key(&me).then_some(*id)
         };
         let own: Vec<u32> = collection.shards.iter().filter_map(own).collect();
-        // The shards of a key are proposed with all the replicas they had, and get new ids.
+        // Each shard key's shards are proposed with all the replicas that they had, and get new shard ids.
         let mut keys: BTreeMap<&ShardKey, Vec<Vec<u64>>> = BTreeMap::new();
         for (shard_id, key) in &collection.keys {
             let replicas = collection.shards.get(shard_id).into_iter().flatten();
@@ -147,7 +147,7 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
             from: None,
         });
         for op in [create].into_iter().chain(keys).chain(states) {
-            // Rejected if the cluster already has the collection; Qdrant ignores the result.
+            // The proposal is rejected if the cluster already has the collection; Qdrant ignores the result.
             if let Err(why) = node.propose_and_wait(Payload::Op(op), None).await {
                 log("WARN", &format!("Failed to propose what is here: {why}"));
             }

@@ -18,7 +18,7 @@ use super::raft::message::{ConfChange, Payload};
 use super::settings::Settings;
 use super::{client, data, join, log, p2p, reinit, rest};
 
-/// `cluster.connection_timeout_ms`.
+/// The timeout for connecting to a peer: Qdrant's `cluster.connection_timeout_ms`.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Graceful shutdown timeout; actix's default.
 const SHUTDOWN: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ const SHUTDOWN: Duration = Duration::from_secs(30);
 pub(crate) struct Fatal {
     /// Exit code.
     pub code: u8,
-    /// What to print.
+    /// The message to print to stderr.
     pub message: String,
 }
 
@@ -50,7 +50,7 @@ impl Fatal {
     }
 }
 
-/// Serve until SIGTERM or SIGINT.
+/// Runs the stand-in peer until SIGTERM or SIGINT.
 pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     for directory in settings.temporary.iter().filter(|it| it.exists()) {
         let why = |why| {
@@ -117,7 +117,7 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
             log("INFO", "SIGTERM received; starting graceful shutdown");
             SHUTDOWN
         }
-        // Drops connections even with requests in flight (see the `process` conformance tests).
+        // SIGINT drops connections even with requests in flight (see the `process` conformance tests).
         _ = interrupt.recv() => {
             log("INFO", "SIGINT received; starting forced shutdown");
             Duration::ZERO

@@ -11,11 +11,11 @@ use axum::http::Uri;
 /// The stand-in's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// Our own p2p address.
+    /// This peer's own p2p address.
     pub uri: Option<Uri>,
     /// The peer to join through; `None` bootstraps a cluster or restarts.
     pub bootstrap: Option<Uri>,
-    /// `--reinit`.
+    /// Whether Qdrant's `--reinit` flag was given, which discards the old cluster membership.
     pub reinit: bool,
     /// Address to bind.
     pub host: IpAddr,
@@ -27,36 +27,36 @@ pub(crate) struct Settings {
     pub p2p_port: u16,
     /// The API key for clients, also sent to peers.
     pub api_key: Option<String>,
-    /// Second accepted key.
+    /// A second API key that is also accepted, for key rotation.
     pub alt_api_key: Option<String>,
     /// Whether peers must present an API key.
     pub enforce_internal_auth: bool,
-    /// Id to take when the disk has none; `None` for a random one.
+    /// The peer id to use if none is stored on disk; `None` picks a random id.
     pub peer_id: Option<u64>,
     /// Storage directory.
     pub storage: PathBuf,
     /// Directories deleted on startup, even if another process uses them (upstream
     /// lib/storage/src/content_manager/toc/temp_directories.rs:17).
     pub temporary: Vec<PathBuf>,
-    /// Where snapshots are recovered from by name.
+    /// The directory in which snapshots are looked up when a recovery names a file.
     pub snapshots: PathBuf,
-    /// `cluster.consensus.tick_period_ms`.
+    /// The Raft tick interval: `cluster.consensus.tick_period_ms`.
     pub tick: Duration,
     /// Simulated duration of a shard transfer.
     pub transfer: Duration,
     /// Transfers from this node never end, as if the shard were very large.
     pub endless_transfers: bool,
-    /// Whether it requests transfers for its Dead replicas; false if its incoming transfer limit is 0.
+    /// Whether the peer requests transfers for its Dead replicas; false if its incoming transfer limit is 0.
     pub recovers: bool,
-    /// Whether it has the patch `write-fence`.
+    /// Whether the stand-in simulates the `write-fence` patch.
     pub fence: bool,
-    /// Whether it has the faults of [`super::unpatched`].
+    /// Whether the stand-in simulates the Qdrant bugs in [`super::unpatched`].
     pub unpatched: bool,
     /// Default shard and replica counts for new collections.
     pub collection: CollectionDefaults,
     /// Maximum number of collections.
     pub max_collections: Option<u64>,
-    /// No shard is loaded, and requests for points fail with this text.
+    /// Qdrant's recovery mode: if set, no shard is loaded, and requests for points fail with this message.
     pub recovery_mode: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Settings {
 /// lib/segment/src/data_types/collection_defaults.rs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectionDefaults {
-    /// Shards; as many as there are peers when unset.
+    /// The number of shards; one per peer when unset.
     pub shards: Option<u64>,
     /// Replication factor.
     pub factor: Option<u64>,
@@ -90,19 +90,18 @@ impl Settings {
 /// What the command line asks for.
 #[derive(Clone, Debug)]
 pub(crate) enum Command {
-    /// Print the version.
+    /// Print the version and exit.
     Version,
-    /// Serve.
+    /// Run as a peer with these settings.
     Run(Box<Settings>),
 }
 
-/// Why the command line or the environment was refused, with the exit code.
+/// An invalid command line or environment variable, with the exit code to use.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error("error: {message}")]
 pub(crate) struct Refused {
-    /// 2 for flags (as clap), 1 for settings.
+    /// The exit code: 2 for invalid flags (as with clap), 1 for invalid settings.
     pub code: u8,
-    /// One line.
     pub message: String,
 }
 
@@ -110,7 +109,7 @@ fn refuse(code: u8, message: String) -> Refused {
     Refused { code, message }
 }
 
-/// Read flags (without the program's name) and environment.
+/// Parses the command-line arguments (without the program name) and the environment.
 pub(crate) fn parse(
     args: impl IntoIterator<Item = String>,
     env: &BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! Two faults of an unpatched Qdrant that the entrypoint repairs; `STANDIN_UNPATCHED=true` switches them on.
+//! Two bugs of an unpatched Qdrant that the entrypoint recovers from; `STANDIN_UNPATCHED=true` enables them.
 
 use super::model::{Effect, Model, Op, Transfer};
 use super::raft::message::{Entry, Payload};
@@ -14,9 +14,9 @@ pub(crate) fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
     collection.is_some_and(|collection| collection.transfers.iter().any(holds_lock))
 }
 
-/// The extra effects on a new peer while it replays the log. It does not know the peers' versions yet, so
-/// a dropped replica aborts its peer's transfers of *all* shards (upstream `handle_replica_changes`; patch
-/// `same-layout`).
+/// Simulates a bug of a new peer that is replaying the Raft log. It does not know the other peers' versions yet, so
+/// dropping one replica aborts the transfers of *all* shards to or from that replica's peer (upstream
+/// `handle_replica_changes`; patch `same-layout`).
 pub(crate) fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
     let Op::DropReplica {
         collection: name,

@@ -42,9 +42,9 @@ pub(crate) struct Template {
     pub environment: BTreeMap<String, String>,
     /// How ECS and the load balancer check a task.
     pub checks: HealthChecks,
-    /// The definition of its container.
+    /// The container definition from the template's task definition.
     pub container: Value,
-    /// Its resources, for scenarios that update or delete them.
+    /// The template's resources, for scenarios that update or delete the stack.
     pub stack: Stack,
     percent: Percent,
     rebalancing: bool,
@@ -57,7 +57,7 @@ impl Template {
     /// Reads a template, with `given` overriding the parameter defaults.
     ///
     /// # Errors
-    /// When it cannot be read, or runs its service in a way that cannot be rehearsed.
+    /// When the template cannot be read, or configures its service in a way that the simulator does not support.
     pub(crate) fn read(file: &Path, given: &[(String, String)]) -> Result<Self> {
         let read = || Self::parse(&std::fs::read_to_string(file)?, given);
         read().with_context(|| format!("--template {}", file.display()))
@@ -74,7 +74,7 @@ impl Template {
             let value = value.and_then(text).context("a variable without a value")?;
             environment.insert(string(variable, "/Name")?, value);
         }
-        // The arguments of `env`.
+        // The container's `EntryPoint` may set further variables, as `NAME=VALUE` arguments of `env`.
         for argument in list(container, "/EntryPoint").filter_map(Value::as_str) {
             environment.extend(
                 argument
@@ -138,7 +138,7 @@ impl Template {
         self.percent == setup.policy.percent
     }
 
-    /// Replaces the case's settings with the template's. Its faults are unchanged.
+    /// Replaces a scenario case's settings with the template's. The faults that the case injects are unchanged.
     pub(crate) fn apply(&self, setup: &mut Setup) {
         setup.policy = Policy {
             percent: self.percent,
@@ -174,7 +174,7 @@ fn with_secrets(resolver: &Resolver, container: &Value) -> Result<Value> {
     Ok(container)
 }
 
-/// Of the deployment alarms only the one on the load balancer's targets is modelled.
+/// Reads the rollback triggers. The only deployment alarm that is modelled is the one on unhealthy targets.
 fn rollback(resolver: &Resolver, service: &Value) -> Result<Rollback> {
     let breaker = "/DeploymentConfiguration/DeploymentCircuitBreaker/ThresholdConfiguration/Value";
     let mut unready = None;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// Placeholder for the stack name.
 const STACK: &str = "rehearsal";
 
-/// A template with its parameter values.
+/// Evaluates expressions in a CloudFormation template, given its parameter values.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     template: Value,
@@ -76,7 +76,7 @@ impl Resolver {
         Ok(existing)
     }
 
-    /// The resources that are created before this one and deleted after it.
+    /// The resources that `name` depends on, which CloudFormation creates before it and deletes after it.
     pub(super) fn dependencies(&self, name: &str) -> Result<BTreeSet<String>> {
         let resources = self.resources()?;
         let resource = resources.get(name);
@@ -264,7 +264,7 @@ pub(crate) fn secret_arn(name: &str) -> String {
     format!("arn:aws:secretsmanager:region:account:secret:{name}")
 }
 
-/// The resource that has this ARN.
+/// The logical name of the resource that has this ARN.
 pub(super) fn resource_of(arn: &str) -> &str {
     arn.rsplit(':').next().unwrap_or(arn)
 }

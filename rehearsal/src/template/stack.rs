@@ -12,7 +12,7 @@ use super::resolve::{Resolver, resource_of, text};
 use super::{at, list, number, string, yaml};
 
 const CLUSTER: &str = include_str!("../../../deploy/cluster.yaml");
-/// Without these a final backup is not written, or its failure is not reported.
+/// Name prefixes of the resources that stopping tasks need to write a final backup or to report its failure.
 const NEEDED_WHILE_STOPPING: [&str; 6] = [
     "AccessPoint",
     "MountTarget",
@@ -21,7 +21,8 @@ const NEEDED_WHILE_STOPPING: [&str; 6] = [
     "NoFinalBackup",
     "FailedBackup",
 ];
-/// Without these a new stack has no data, refuses its clients, or cannot explain a loss.
+/// Resources that must outlive the stack: without them a new stack has no data, rejects its clients' API key, or has
+/// no logs to explain a loss.
 const NEEDED_AFTERWARDS: [&str; 4] = ["FileSystem", "Bucket", "ApiKey", "Logs"];
 
 /// A template with the values of its parameters.
@@ -31,11 +32,11 @@ pub(crate) struct Stack(pub(super) Resolver);
 /// The source of a secret environment variable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Secret {
-    /// The name by which the task definition refers to it.
+    /// The name by which the task definition refers to the secret.
     pub name: String,
     /// The ARN of the secret that a user maintains.
     pub origin: String,
-    /// Whether tasks read a copy that only a stack update changes.
+    /// Whether tasks read a copy of the user's secret, which only a stack update refreshes.
     pub copied: bool,
 }
 
@@ -49,10 +50,10 @@ pub(crate) struct Deletion {
 }
 
 impl Stack {
-    /// `deploy/cluster.yaml` with its defaults.
+    /// The stack of `deploy/cluster.yaml` with its default parameters.
     ///
     /// # Errors
-    /// When that template is invalid.
+    /// When `deploy/cluster.yaml` is invalid.
     pub(crate) fn default_cluster() -> Result<Self> {
         Ok(Self(Resolver::new(yaml::read(CLUSTER)?, &[])?))
     }
@@ -69,7 +70,7 @@ impl Stack {
         Ok(Self(resolver))
     }
 
-    /// The secret behind a variable of the container, if it has one.
+    /// The secret that supplies this environment variable of the container, if any.
     ///
     /// # Errors
     /// When the task definition cannot be resolved.

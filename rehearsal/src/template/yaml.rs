@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use saphyr::{LoadableYamlNode as _, Scalar, Yaml};
 use serde_json::{Map, Value, json};
 
-/// Reads the one document of a template.
+/// Parses a template, which must be a single YAML document, into JSON.
 ///
 /// # Errors
 /// When the text is not valid YAML or cannot be represented as JSON.
@@ -51,7 +51,7 @@ fn name(key: &Yaml<'_>) -> Result<String> {
     }
 }
 
-/// The long form of a tag.
+/// Expands a short-form intrinsic function, such as `!GetAtt`, into its JSON form.
 fn long(tag: &str, value: Value) -> Value {
     let (function, value) = match (tag, value) {
         ("Ref" | "Condition", value) => (tag.to_owned(), value),

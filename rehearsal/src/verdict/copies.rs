@@ -8,8 +8,8 @@ use crate::observe::copies::{Collection, Holder, Look, Transfer};
 /// One task's view of one shard: the reporting task, the collection and the shard id.
 type ShardView = (usize, String, u32);
 
-/// Seconds for which the source of a move may be gone before its target is Active. A node applies the end of a move in
-/// several steps, and the intermediate states are visible.
+/// Seconds for which the source replica of a shard move may be gone before the target is Active. A node applies the end
+/// of a move in several steps, and the intermediate states are visible.
 const APPLYING: f64 = 5.0;
 
 /// Checks successive observations of the replicas.
@@ -22,17 +22,17 @@ pub(crate) struct Watch {
     peers: BTreeMap<usize, u64>,
     /// Peer ids of the currently faulted tasks, including the ids they had before rejoining.
     harmed: BTreeSet<u64>,
-    /// The same peer ids, by task.
+    /// The peer ids that each currently faulted task has had, by task number.
     hurt: BTreeMap<usize, BTreeSet<u64>>,
     /// Tasks that were voters in the last observation. A joining task replays the whole log and shows old states.
     voting: BTreeSet<usize>,
-    /// The peers with an Active replica.
+    /// For each task's view of a shard, the peers with an Active replica.
     active: BTreeMap<ShardView, BTreeSet<u64>>,
-    /// The peers with a replica in any state.
+    /// For each task's view of a shard, the peers with a replica in any state.
     listed: BTreeMap<ShardView, BTreeSet<u64>>,
     /// The replica count of each shard when it was first observed, which is the count it was created with.
     first: BTreeMap<(String, u32), usize>,
-    /// Running or recently finished moves, and when each was last seen.
+    /// Running or recently finished shard moves, and when each was last seen.
     moves: BTreeMap<ShardView, BTreeMap<Transfer, f64>>,
     /// Moves whose source replica is gone but whose target is not Active yet. Maps the shard and target peer to the
     /// source peer and the time it disappeared.
@@ -115,7 +115,7 @@ impl Watch {
     }
 
     /// Checks that an Active replica on a healthy task stays, unless it was moved or is surplus. A replica that turns
-    /// Dead was deactivated by Qdrant and is only counted. One that is overwritten or dropped is a violation.
+    /// Dead was deactivated by Qdrant and is only counted. Overwriting or dropping an Active replica is a violation.
     fn never_fewer(&mut self, at: f64, task: usize, name: &str, now: &Collection) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (shard, copies) in &now.shards {
@@ -149,10 +149,10 @@ impl Watch {
                 let revives = |t: &Transfer| t.revives && (t.shard, t.to) == (*shard, *peer);
                 match copies.get(peer).map(|copy| copy.state.as_str()) {
                     Some("Dead") => self.deactivated += 1,
-                    // The replica was Dead between two observations.
+                    // Qdrant is recovering the replica, so it must have been Dead between two observations.
                     Some(_) if now.transfers.iter().any(revives) => self.deactivated += 1,
                     Some(state) => failures.push(taken(peer, state)),
-                    // A move may finish between two observations. Another replica is Active then.
+                    // A shard move started and finished between two observations, so its target is now Active.
                     None if active.iter().any(|other| !before.contains(other)) => {}
                     // A surplus replica was dropped after an absent peer returned.
                     None if before.len() > first && active.len() >= first => {}
@@ -278,7 +278,7 @@ mod tests {
         failures.map(|failure| failure.invariant).collect()
     }
 
-    /// Returns a watch that has already seen all tasks as voters.
+    /// Returns a replica checker that has already seen all tasks as voters.
     fn watch() -> Watch {
         Watch {
             voting: (1..=3).collect(),
@@ -377,7 +377,7 @@ mod tests {
             judge(&[moving.clone(), early.clone(), late.clone()], &[]),
             [TAKEN]
         );
-        // That limit does not apply if the target's task was killed.
+        // The `APPLYING` time limit does not apply if the target's task was killed.
         assert_eq!(judge(&[moving, early, late], &[3]), [""; 0]);
     }
 

@@ -42,7 +42,7 @@ impl Failure {
 const MISSED: &str = "the fault is injected in time";
 
 impl Failure {
-    /// Reports that the scenario missed the window for its fault. The case is then retried.
+    /// Reports that the scenario missed the time window in which to inject its fault. The case is then retried.
     pub(crate) fn missed(moment: &str) -> Self {
         Self::new(MISSED, format!("missed {moment}"))
     }
@@ -66,7 +66,7 @@ pub(crate) struct Allowed {
     pub blocked: Vec<&'static str>,
     /// Events that may be logged at WARN or ERROR. A trailing `*` matches any suffix.
     pub events: Vec<&'static str>,
-    /// Critical alarms that may be raised, where `events` does not allow all of them.
+    /// Critical alarms that may be raised even if `events` does not allow the `alarm` event in general.
     pub alarms: Vec<AlarmName>,
     /// Seconds for which a resumed task may still report itself as a member of a generation that has ended.
     pub overlap: f64,
@@ -85,7 +85,7 @@ const ALWAYS_ALLOWED: &[&str] = &[
 /// because the timeouts are much shorter than in production and each scenario has its own deadlines.
 const NO_CLUSTER_ALARM: [&str; 2] = [
     "has not been a member of a working cluster for",
-    // The wording of released versions, which the `released` scenario runs.
+    // The same alarm as worded by released versions, which the `released` scenario runs.
     "has not belonged to a working cluster for",
 ];
 

@@ -134,7 +134,7 @@ fn two_replicas_in_one_zone_are_unbalanced_if_another_zone_has_room() {
     // With two zones and three replicas, 2 + 1 is balanced and 3 + 0 is not.
     spread(&look("aaabbb", &[(0, &[1, 2, 4])]), &wanted(1, 3)).unwrap();
     assert!(spread(&look("aaabbb", &[(0, &[1, 2, 3])]), &wanted(1, 3)).is_err());
-    // A zone whose only task already has a replica cannot take another.
+    // A zone whose only task already has a replica of the shard cannot take a second replica.
     spread(&look("aaab", &[(0, &[1, 2, 3, 4])]), &wanted(1, 4)).unwrap();
 }
 

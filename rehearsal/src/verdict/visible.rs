@@ -90,7 +90,7 @@ const FAULT_METRICS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Returns the metric that the fault of this case must raise.
+/// Returns the metric that must rise above zero after this case's fault, if there is one.
 pub(crate) fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
     let both = format!("{scenario}/{case}");
     let found = FAULT_METRICS
@@ -102,7 +102,7 @@ pub(crate) fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
 /// Waits for the first fault, then scrapes the tasks until one reports `metric` above zero.
 ///
 /// # Errors
-/// Fails if no task does so in time.
+/// Fails if no task reports the metric in time.
 pub(crate) async fn shows(world: &World, metric: &str) -> Result<(), Failure> {
     let client = ask::client().map_err(anyhow::Error::from)?;
     let fault = loop {

@@ -10,11 +10,11 @@ use crate::world::World;
 /// How tasks are made unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Away {
-    /// Their processes are stopped, but the kernel still accepts connections.
+    /// The tasks' processes are frozen with SIGSTOP, but the kernel still accepts connections.
     Frozen,
-    /// They keep running but can reach only the store.
+    /// The tasks keep running but are partitioned from the other tasks; they can still reach the store.
     CutOff,
-    /// They keep running but cannot even reach the store.
+    /// The tasks keep running but are partitioned from both the other tasks and the store.
     CutOffFromStore,
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct Backup {
     pub id: BackupId,
     pub plan: Option<BackupPlan>,
     pub manifest: Option<BackupManifest>,
-    /// Whether it was abandoned or is being deleted.
+    /// Whether the backup was abandoned or is being deleted.
     pub tombstone: bool,
     pub(super) folder: PathBuf,
 }
@@ -114,7 +114,7 @@ pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
     let mut hidden = Vec::new();
     while let Some(folder) = ahead.pop() {
         let entries = match fs::read_dir(&folder) {
-            // It has just been deleted.
+            // The directory was deleted after its parent was listed.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             entries => entries.context("list a directory")?,
         };
@@ -132,7 +132,7 @@ pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
 }
 
 impl Backup {
-    /// The path and hash of each file in the manifest.
+    /// The path and SHA-256 hash of each file in the backup's manifest.
     ///
     /// # Errors
     /// When there is no manifest or a collection is incomplete.
@@ -152,7 +152,7 @@ impl Backup {
     /// The backup's duration, from the modification times of its plan and its manifest.
     ///
     /// # Errors
-    /// When either is missing.
+    /// When the plan or the manifest is missing.
     pub(crate) fn lasted(&self) -> Result<Duration> {
         let at = |name: &str| fs::metadata(self.folder.join(name)).and_then(|it| it.modified());
         let from = at(layout::PLAN).context("read the plan's modification time")?;
@@ -165,7 +165,7 @@ impl Backup {
     /// percentage of its size.
     ///
     /// # Errors
-    /// When their logs do not contain these numbers.
+    /// When the tasks' logs have no `set.added` event for this backup.
     pub(crate) fn cost(&self, world: &World) -> Result<(f64, f64)> {
         #[derive(serde::Deserialize)]
         struct Cost {
@@ -186,23 +186,23 @@ impl Backup {
         Ok((100.0 * read / of, 100.0 * added / of))
     }
 
-    /// Whether it was planned for the request with this token.
+    /// Whether this backup was started by the backup request with this token.
     pub(crate) fn answers(&self, token: &str) -> bool {
         let asked = self.plan.as_ref().and_then(|plan| plan.asked.as_ref());
         asked.is_some_and(|asked| asked.token.0 == token)
     }
 
-    /// Whether it has no records at all.
+    /// Whether the backup's directory has no plan, manifest or tombstone.
     fn is_bare(&self) -> bool {
         self.plan.is_none() && self.manifest.is_none() && !self.tombstone
     }
 
-    /// Its directory, on a path that bypasses fault injection.
+    /// The backup's directory, on a path that bypasses fault injection.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Its verification results so far.
+    /// The backup's verification results so far.
     ///
     /// # Errors
     /// When a record is unreadable or invalid.
@@ -224,10 +224,10 @@ impl Backup {
         Ok(verifications)
     }
 
-    /// Reads one of its files, from an archive or from the restic repository.
+    /// Reads one of the backup's files, from an archive or from the restic repository.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the file cannot be read.
     pub(crate) fn read(&self, file: &FileEntry) -> Result<Vec<u8>> {
         let Some(tree) = file.tree else {
             return fs::read(self.folder.join(&file.path)).context("read a file");
@@ -249,7 +249,7 @@ impl Backup {
         Ok(bytes)
     }
 
-    /// Corrupts the first byte of its first file.
+    /// Corrupts the first byte of the backup's first file.
     pub(crate) fn spoil(&self) -> Result<()> {
         let manifest = self
             .manifest
@@ -265,7 +265,7 @@ impl Backup {
         fs::write(&path, bytes).context("write a file")
     }
 
-    /// Corrupts the first byte of each pack that it added to the repository. Fails if it added none.
+    /// Corrupts the first byte of each pack that this backup added to the restic repository. Fails if it added none.
     pub(crate) fn spoil_packs(&self) -> Result<()> {
         let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
         let from = written(&self.folder.join(layout::PLAN))?;
@@ -286,7 +286,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Replaces its manifest with one in an unsupported future format.
+    /// Replaces the backup's manifest with one in an unsupported future format.
     pub(crate) fn hide_manifest(&self) -> Result<()> {
         let path = self.folder.join(layout::MANIFEST);
         fs::write(path, r#"{"format": 1000}"#).context("write a manifest")

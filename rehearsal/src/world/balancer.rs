@@ -20,16 +20,16 @@ use crate::ecs::deployment::Health;
 use crate::ecs::process::{Launch, Spawned};
 use crate::timing;
 
-/// The path in Debian's package.
+/// The path of HAProxy in Debian's package.
 const PROGRAM: &str = "/usr/sbin/haproxy";
-/// Maximum number of tasks that a case may launch.
+/// The number of HAProxy server slots, which limits how many tasks a case may launch.
 const SERVER_SLOTS: usize = 64;
-/// Startup timeout.
+/// How long HAProxy may take to start.
 const START: Duration = Duration::from_secs(10);
 
 /// A running HAProxy, stopped on drop.
 pub(crate) struct Balancer {
-    /// Where clients reach it.
+    /// The address on which HAProxy accepts client requests.
     pub address: SocketAddr,
     process: Spawned,
     _targets: AbortOnDropHandle<()>,
@@ -45,7 +45,7 @@ impl Balancer {
     /// Starts HAProxy in front of all current and future tasks.
     ///
     /// # Errors
-    /// When it does not start.
+    /// When HAProxy does not start.
     pub(crate) async fn start(world: &World) -> Result<Self> {
         let (address, folder) = (world.network.balancer(), world.folder());
         let (config, socket) = (folder.join("haproxy.cfg"), folder.join("haproxy.sock"));

@@ -19,18 +19,18 @@ use crate::{lock, timing};
 /// How long a snapshot transfer to an older Qdrant is tolerated, since Qdrant may start one by itself.
 const MOMENT: Duration = Duration::from_secs(5);
 
-/// A transfer: shard, source and target.
+/// Identifies a shard transfer by its shard id, source peer and target peer.
 type Route = (u64, u64, u64);
 
 #[derive(Debug, Default)]
 struct Seen {
     /// The Qdrant version of each peer, as its task reports it.
     runs: BTreeMap<u64, String>,
-    /// Tasks whose version is already known.
+    /// Tasks whose Qdrant version is already known.
     asked: BTreeSet<usize>,
     /// Running snapshot transfers to an older Qdrant, with their start times.
     files: BTreeMap<Route, Instant>,
-    /// The duration of the longest such transfer.
+    /// The duration of the longest snapshot transfer to an older Qdrant.
     longest: Duration,
     /// Transfers to an older Qdrant that streamed records.
     streamed: BTreeSet<Route>,
@@ -43,7 +43,7 @@ pub(crate) struct Carried {
 }
 
 impl Carried {
-    /// Starts monitoring.
+    /// Starts monitoring the collection's shard transfers.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
@@ -66,7 +66,7 @@ impl Carried {
     /// The number of shards streamed to an older Qdrant.
     ///
     /// # Errors
-    /// When a snapshot transfer to one lasted longer than [`MOMENT`], or no shard was streamed.
+    /// When a snapshot transfer to an older Qdrant lasted longer than [`MOMENT`], or no shard was streamed.
     pub(crate) fn sent_to_older(self) -> Result<usize, Failure> {
         let seen = lock(&self.seen);
         let invariant = "transfers to an older Qdrant stream records";
@@ -91,7 +91,7 @@ async fn look(client: &reqwest::Client, ecs: &Ecs, path: &str, seen: &Mutex<Seen
             seen.runs.insert(peer, release);
         }
     }
-    // Transfers are in consensus, so any task can report them.
+    // Transfers are part of the Raft state, so any task can report them.
     for task in &tasks {
         let host = task.address.to_string();
         let there = ask::qdrant(client, &host, path, &task.api_key).await;

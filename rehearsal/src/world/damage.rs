@@ -13,13 +13,13 @@ use super::backups::Backup;
 /// What is done to the first file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// Flips one bit in the middle.
+    /// Flips one bit in the middle of the file.
     Flip,
-    /// Removes the second half.
+    /// Removes the second half of the file.
     Truncate,
     /// Deletes the file.
     Remove,
-    /// Substitutes another shard's contents and updates all records to match.
+    /// Replaces the file's contents with another shard's, and updates the recorded size and hash to match.
     Exchange,
 }
 
@@ -27,7 +27,7 @@ impl Backup {
     /// Rewrites the manifest to report one shard of this collection as missing.
     ///
     /// # Errors
-    /// When it has no such file, or the manifest cannot be written.
+    /// When the backup has no file of this collection, or the manifest cannot be written.
     pub(crate) fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
         let mut manifest = self
             .manifest
@@ -57,10 +57,10 @@ impl Backup {
         .context("write a manifest")
     }
 
-    /// Damages its first file.
+    /// Damages the backup's first file.
     ///
     /// # Errors
-    /// When it has no such file, or it cannot be written.
+    /// When the backup lacks the files needed, or they cannot be written.
     pub(crate) fn damage(&self, how: Damage) -> Result<()> {
         let manifest = self
             .manifest

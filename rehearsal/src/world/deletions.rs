@@ -18,12 +18,12 @@ use crate::{lock, timing};
 
 /// First point id; no other workload uses ids this high.
 const FIRST: u64 = 1_000_000_000;
-/// Points of one batch.
+/// The number of points in each batch.
 const BATCH: u64 = 20;
-/// Timeout of one request, and of the final batch.
+/// The timeout of one request.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// The running workload.
+/// A running workload that writes batches of points and deletes them by filter.
 pub(crate) struct Deletions {
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -35,7 +35,8 @@ struct Shared {
     ecs: Arc<Ecs>,
     path: String,
     batches: AtomicU64,
-    /// Batches with a retried request: the unanswered attempt may be applied after the delete.
+    /// Batches in which a request was retried. An unanswered write may still be applied after the delete, so these
+    /// batches are deleted again at the end.
     repeated: Mutex<Vec<u64>>,
 }
 
@@ -71,7 +72,7 @@ impl Deletions {
     /// Stops after the current batch is deleted and returns the number of deleted points.
     ///
     /// # Errors
-    /// When that takes too long.
+    /// When the final deletions time out.
     pub(crate) async fn end(self) -> Result<u64, Failure> {
         self.stop.cancel();
         let late = |_| Failure::new("points can be deleted", "deleting the last batch timed out");
@@ -110,7 +111,7 @@ impl Shared {
         self.batches.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Retries on successive tasks until one succeeds. Returns whether the first attempt did.
+    /// Retries a request on successive tasks until it succeeds. Returns whether the first attempt succeeded.
     async fn done(&self, what: &str, body: &Value, turn: usize) -> bool {
         let mut asked = 0;
         loop {

@@ -74,7 +74,7 @@ impl World {
     }
 }
 
-/// Whether the request succeeded or failed with "already exists".
+/// Whether a create request succeeded or failed with "already exists". Other errors are fatal only after `limit`.
 fn was_created(what: &str, limit: Instant, answer: Result<(), RestError>) -> Result<bool, Failure> {
     match answer {
         Ok(()) => Ok(true),

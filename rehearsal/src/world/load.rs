@@ -11,7 +11,7 @@ use crate::ecs::task::Task;
 
 const COLLECTION: &str = "rehearsal";
 
-/// Running writers; they end when this is dropped.
+/// Background writers, one per task, which stop when this value is dropped.
 pub(crate) struct Load {
     written: Arc<AtomicU64>,
     _writers: Vec<AbortOnDropHandle<()>>,

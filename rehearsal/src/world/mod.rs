@@ -60,9 +60,9 @@ pub(crate) struct Plan {
     pub seed: u64,
     /// Print only verdicts.
     pub quiet: bool,
-    /// Keep the folders with disks and logs.
+    /// Keep the tasks' disks and logs after the run.
     pub keep: bool,
-    /// Where the store is created, if not beside the disks of the tasks.
+    /// The directory in which to create the store; by default, next to the tasks' disks.
     pub store_in: Option<PathBuf>,
     /// Overrides the repetition count of scenarios that have one.
     pub times: Option<usize>,
@@ -85,7 +85,7 @@ pub(crate) struct World {
     pub setup: Setup,
     /// The simulated ECS scheduler.
     pub ecs: Arc<Ecs>,
-    /// Service discovery.
+    /// The simulated Cloud Map service discovery.
     pub dns: Registry,
     /// The shared store.
     pub efs: Efs,
@@ -213,7 +213,7 @@ impl World {
         );
         env.extend(plan.env.iter().cloned());
         if setup.released {
-            // The entrypoint refuses to start with an unknown variable.
+            // A released entrypoint refuses to start with a variable that it does not know, so use only its own names.
             env.remove("ENTRYPOINT_CANARY");
             for (old, new) in entrypoint::config::OLD_NAMES {
                 let value = env.remove(*new);
@@ -272,12 +272,12 @@ impl World {
         })
     }
 
-    /// Number of tasks of this case.
+    /// The configured cluster size of this case.
     pub(crate) fn size(&self) -> usize {
         self.setup.size
     }
 
-    /// Folder with disks and logs.
+    /// The directory with the tasks' disks and logs.
     pub(crate) fn folder(&self) -> &std::path::Path {
         self.folder.path()
     }
@@ -285,7 +285,7 @@ impl World {
     /// The wrapper that lets a scenario inject faults into Qdrant.
     ///
     /// # Errors
-    /// The case did not request one.
+    /// The case's setup did not set `breakable_qdrant`.
     pub(crate) fn breakable(&self) -> Result<&Breakable, Failure> {
         let breakable = self.breakable.as_ref();
         breakable.ok_or_else(|| anyhow::anyhow!("this case cannot break Qdrant").into())
@@ -325,7 +325,7 @@ impl World {
         Ok(())
     }
 
-    /// Scales a usual timeout for this environment.
+    /// Extends a timeout when the run uses a template, whose production settings make everything slower.
     pub(crate) fn patience(&self, usual: Duration) -> Duration {
         usual * self.template.as_ref().map_or(1, |_| PATIENCE)
     }
@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// Waits until a sample meets a condition.
+    /// Waits until a sample of the tasks' state meets a condition.
     ///
     /// # Errors
     /// `bound` has elapsed. The error includes the condition's last failure.
@@ -354,7 +354,7 @@ impl World {
         self.wait_for_sample(what, bound, &mut condition).await
     }
 
-    /// Not generic, so that the loop is compiled once and not for every condition.
+    /// The loop of [`Self::until`]. It is not generic, so that it is compiled once instead of once per condition.
     async fn wait_for_sample(
         &self,
         what: &str,
@@ -419,7 +419,7 @@ impl World {
         self.watch_samples(invariant, during, &mut condition).await
     }
 
-    /// Not generic, so that the loop is compiled once and not for every condition.
+    /// The loop of [`Self::never`]. It is not generic, so that it is compiled once instead of once per condition.
     async fn watch_samples(
         &self,
         invariant: &str,
@@ -459,7 +459,7 @@ impl World {
         }
     }
 
-    /// Pauses between two attempts of [`Self::aim`], or fails once `bound` is over.
+    /// Pauses between two attempts of [`Self::aim`], or fails once `bound` has elapsed.
     async fn before_retry(
         &self,
         what: &str,
@@ -496,7 +496,7 @@ impl World {
     /// The task that bootstrapped the newest formed generation.
     ///
     /// # Errors
-    /// When no formed generation's claim names one of our tasks.
+    /// When no generation has formed, or its claim names no task of this run.
     pub(crate) fn founder(&self) -> Result<Arc<Task>, Failure> {
         let newest = self.efs.all_formed().last().copied();
         newest

@@ -16,7 +16,7 @@ use crate::observe::sample::{Generation, Sample};
 use crate::timing;
 use crate::verdict::Failure;
 
-/// A marker file kept among Qdrant's data, so that it moves wherever the data is moved.
+/// A marker file that makes Qdrant fail on start. It is kept in the storage directory, so that it moves with the data.
 const POISON: &str = "poisoned";
 
 /// A wrapper that either execs Qdrant or exits with Qdrant's panic exit code.
@@ -31,7 +31,7 @@ impl Breakable {
     /// Writes the wrapper into `folder`. It starts Qdrant normally until a fault is enabled.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the wrapper script cannot be written.
     pub(crate) fn new(folder: &Path, qdrant: &Path) -> Result<Self> {
         let (program, flag) = (folder.join("qdrant-or-not"), folder.join("qdrant-broken"));
         let text = format!(
@@ -91,8 +91,8 @@ impl World {
         }
     }
 
-    /// Checks for a while that no container health check fails and no task exits, whatever Qdrant does. Otherwise ECS
-    /// would replace the task and its data would be lost.
+    /// Checks for a while that no container health check fails and no task exits, whatever Qdrant does. A failure would
+    /// make ECS replace the task, and its data would be lost.
     ///
     /// # Errors
     /// When a task is unhealthy or was replaced.

@@ -29,13 +29,13 @@ use crate::verdict::{Failure, Judge, at_rest};
 pub(crate) struct Repaired {
     /// Description of the fault.
     pub fault: String,
-    /// Until no dead peer is listed.
+    /// Seconds until no dead peer is listed.
     pub removed_s: Option<f64>,
-    /// Until the voters are exactly the live tasks, at the expected count.
+    /// Seconds until the voters are exactly the live tasks, at the expected count.
     pub joined_s: Option<f64>,
-    /// Until every shard has all its replicas in the right zones.
+    /// Seconds until every shard has all its replicas in the right zones.
     pub copies_s: Option<f64>,
-    /// Until all of the above hold, every task is ready, and nothing changes any more.
+    /// Seconds until the cluster is fully repaired, every task is ready, and that state is stable.
     pub rest_s: f64,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct RepairFigures {
     pub tried: BTreeMap<String, Tried>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rollouts: Vec<Rollout>,
-    /// Replicas on live tasks that Qdrant deactivated, across all views.
+    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
     pub deactivated: usize,
 }
 
@@ -110,7 +110,7 @@ impl Repairing {
         lock(&self.wanted).remove(name);
     }
 
-    /// Exempts a collection from the watcher's invariants.
+    /// Exempts a collection from the invariants on replicas, for example while a restore recreates it.
     pub(crate) fn unpromised(&self, name: &str) {
         if let Some(watcher) = &self.watcher {
             watcher.unpromised(name);
@@ -149,9 +149,9 @@ impl Repairing {
 /// The shard and replica counts of a new collection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewCollection {
-    /// The values in the create request; `None` uses the defaults.
+    /// The shard and replica counts in the create request; `None` uses the defaults.
     pub asked: Option<Wanted>,
-    /// The values expected once the cluster is stable.
+    /// The shard and replica counts expected once the cluster is stable.
     pub wanted: Wanted,
 }
 
@@ -211,7 +211,7 @@ impl World {
         Ok(())
     }
 
-    /// SIGKILL to several tasks at once.
+    /// Sends SIGKILL to the entrypoints of several tasks at once.
     ///
     /// # Errors
     /// When a task's Qdrant outlives its entrypoint.
@@ -258,7 +258,7 @@ impl World {
         self.wait_for_look(what, bound, &mut condition).await
     }
 
-    /// Not generic, so that the loop is compiled once and not for every condition.
+    /// The loop of [`Self::until_copies`]. It is not generic, so that it is compiled only once.
     async fn wait_for_look(
         &self,
         what: &str,
@@ -381,7 +381,7 @@ impl World {
     }
 }
 
-/// Whether the most up-to-date view lists only running tasks, including those still joining.
+/// Whether every peer in the most up-to-date Raft view is a running task, even one that is still joining.
 fn only_living(look: &Look) -> bool {
     let raft = look.newest().and_then(|view| view.raft.as_ref());
     let runs = |uri: &String| {

@@ -15,9 +15,9 @@ use crate::verdict::Failure;
 pub(crate) struct Rollout {
     /// Description of the update.
     pub what: String,
-    /// From the start until the service is steady and all replicas are in place.
+    /// Seconds from the start of the update until the service is steady and all replicas are in place.
     pub total_s: f64,
-    /// From the start until ECS reports a steady state.
+    /// Seconds from the start of the update until ECS reports a steady state.
     pub steady_s: f64,
     /// Intervals between the exits of replaced tasks.
     pub task_s: Option<Spread>,

@@ -28,7 +28,7 @@ pub(crate) struct Tried {
 }
 
 impl Tried {
-    /// Adds one fault.
+    /// Adds the results of one injected fault to the totals.
     pub(crate) fn add(
         &mut self,
         acknowledged: u64,

@@ -1,10 +1,10 @@
-//! API keys on REST and between peers (trap T4's remedy).
+//! API key checks on the REST port and between peers.
 
 use anyhow::bail;
 
 use crate::subject::{Lab, assert_took, s, until};
 
-/// Everything but the four open paths answers 401 without the right key.
+/// Without a valid API key, every path returns 401 except `/` and the three health endpoints.
 async fn rest_asks_for_the_key(lab: Lab) {
     let node = lab
         .node(1)
@@ -46,7 +46,7 @@ async fn rest_asks_for_the_key(lab: Lab) {
     assert_eq!(answer.status, 401);
 }
 
-/// With enforcement, a new peer with a missing or wrong key cannot join.
+/// With `enforce_internal_auth`, a new peer with a missing or wrong API key cannot join.
 async fn peers_ask_for_the_key(lab: Lab) {
     let enforce =
         |spec: crate::subject::Spec| spec.env("QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH", "true");
@@ -72,7 +72,7 @@ async fn peers_ask_for_the_key(lab: Lab) {
     second.is_voter_among(2).await;
 }
 
-/// Without enforcement the p2p port is unauthenticated, even when a key is set.
+/// Without `enforce_internal_auth` the p2p port is unauthenticated, even when an API key is set.
 async fn peers_do_not_ask_by_default(lab: Lab) {
     let first = lab.node(1).key("right").start();
     first.leads_itself().await;

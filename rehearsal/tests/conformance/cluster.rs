@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::subject::{Node, s, until};
 
-/// `/cluster` of one node.
+/// One node's response to `GET /cluster`.
 #[derive(Clone, Debug)]
 pub struct View {
     pub id: u64,
@@ -23,7 +23,7 @@ pub struct View {
 }
 
 impl Node {
-    /// `/cluster`, or why it cannot be read.
+    /// Fetches and parses this node's `GET /cluster`.
     pub async fn cluster(&self) -> Result<View> {
         let answer = self.call("GET", "/cluster", None).await?;
         ensure!(answer.status == 200, "{answer:?}");
@@ -50,14 +50,14 @@ impl Node {
         })
     }
 
-    /// `/cluster` of a node that must answer.
+    /// Fetches this node's `GET /cluster`, and panics on failure.
     pub async fn view(&self) -> View {
         self.cluster()
             .await
             .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
-    /// Wait until `/cluster` is as wanted.
+    /// Wait until this node's `GET /cluster` satisfies `wanted`.
     pub async fn until_view(
         &self,
         what: &str,
@@ -104,7 +104,7 @@ impl Node {
         .await;
     }
 
-    /// A collection `c` with one-dimensional vectors.
+    /// Create the collection `c` with one-dimensional vectors.
     pub async fn create(&self, shards: u64, factor: u64, timeout: u64) {
         let body = json!({
             "vectors": {"size": 1, "distance": "Dot"},
@@ -125,7 +125,7 @@ impl Node {
         assert_eq!(answer.result(), json!(true));
     }
 
-    /// Write the points with these ids and wait.
+    /// Write the points with these ids to `c` and wait until they are applied.
     pub async fn write(&self, ids: std::ops::Range<u64>) {
         let answer = self
             .put("/collections/c/points?wait=true", points(ids))
@@ -133,14 +133,14 @@ impl Node {
         assert_eq!(answer.result()["status"], "completed");
     }
 
-    /// Whether a write was acknowledged.
+    /// Write the points with these ids to `c`, and return whether the write was acknowledged.
     pub async fn try_write(&self, ids: std::ops::Range<u64>) -> bool {
         self.call("PUT", "/collections/c/points?wait=true", Some(points(ids)))
             .await
             .is_ok_and(|answer| answer.body["result"]["status"] == "completed")
     }
 
-    /// Exact count as this node sees it.
+    /// The exact number of points in `c`, requested through this node.
     pub async fn count(&self) -> Result<u64> {
         let body = Some(json!({"exact": true}));
         let answer = self
@@ -172,7 +172,7 @@ impl Node {
         Ok(rows.map(row).collect())
     }
 
-    /// Points in this node's own replicas.
+    /// The number of points in this node's own replicas of `c`.
     pub async fn local_points(&self) -> Result<u64> {
         let answer = self.call("GET", "/collections/c/cluster", None).await?;
         let local = answer.body["result"]["local_shards"].as_array();
@@ -195,7 +195,7 @@ impl Node {
     }
 }
 
-/// Move the leader to the front.
+/// Wait for a Raft leader and swap it to index 0 of `nodes`.
 pub async fn leader_first(nodes: &mut [Node]) {
     let at = until("a leader", s(30), async || {
         for (at, node) in nodes.iter().enumerate() {
@@ -210,7 +210,7 @@ pub async fn leader_first(nodes: &mut [Node]) {
     nodes.swap(0, at);
 }
 
-/// A write request for these ids.
+/// The body of a request that upserts points with these ids.
 pub fn points(ids: std::ops::Range<u64>) -> Value {
     let point = |id: u64| json!({"id": id, "vector": [1.0], "payload": {"n": id}});
     json!({"points": ids.map(point).collect::<Vec<_>>()})

@@ -97,7 +97,7 @@ async fn writes_continue_when_the_first_replica_freezes(lab: Lab) {
     }
 }
 
-/// A write needs more than one replica, so a single sender's report must not leave only one Active.
+/// When writes need two replicas, one sender's failure report must not deactivate the first of only two replicas.
 async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -114,7 +114,7 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(upsert(other, 0, 0).await);
     nodes[first].pause();
     let mut write = Box::pin(upsert(other, 0, 1));
-    // Long enough for two failed attempts.
+    // Wait long enough for two attempts of the write to fail.
     let early = tokio::time::timeout(Duration::from_secs(6), &mut write).await;
     let states = other.replicas().await.unwrap();
     nodes[first].resume();
@@ -123,7 +123,7 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(write.await);
 }
 
-/// Freezing the other two nodes simulates a partition of the remaining one.
+/// An isolated node deactivates no replica. Freezing the other two nodes simulates the partition.
 async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -135,7 +135,7 @@ async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
         assert!(upsert(alone, 0, 0).await);
         others.iter().for_each(|node| node.pause());
         let mut write = Box::pin(upsert(alone, 0, 1));
-        // Long enough for a failed attempt.
+        // Wait long enough for one attempt of the write to fail.
         let early = tokio::time::timeout(s(4), &mut write).await;
         others.iter().for_each(|node| node.resume());
         assert!(early.is_err(), "{early:?}");
@@ -146,7 +146,8 @@ async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     }
 }
 
-/// The same when the second replica has confirmed the write, as if just before the cut.
+/// A node in a minority deactivates no replica, even if a second replica confirmed the write, as it might just before a
+/// partition.
 async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -160,7 +161,7 @@ async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
     assert!(upsert(first, 0, 0).await);
     majority.iter().for_each(|(_, node)| node.pause());
     let mut write = Box::pin(upsert(first, 0, 1));
-    // Long enough for a failed attempt.
+    // Wait long enough for one attempt of the write to fail.
     let early = tokio::time::timeout(s(4), &mut write).await;
     majority.iter().for_each(|(_, node)| node.resume());
     assert!(early.is_err(), "{early:?}");

@@ -1,4 +1,4 @@
-//! Leaders, majorities, one change at a time (traps T1, T2, T13).
+//! Raft leader elections, quorum, and the limit of one membership change at a time.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ async fn isolated_leader_keeps_its_role(lab: Lab) {
     assert_eq!(view.leader, Some(view.id));
 }
 
-/// Without a leader, a proposal fails after the timeout with a different message.
+/// Without a leader, a proposal fails after its timeout with "leader is not established".
 async fn no_leader_no_proposal(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
@@ -56,7 +56,7 @@ async fn killed_leader_is_replaced(lab: Lab) {
     leader_first(&mut nodes).await;
     let old = nodes[0].view().await;
     let start = Instant::now();
-    // Both election timers restart after `start`.
+    // A commit resets both followers' election timers, so neither timer began before `start`.
     for follower in &nodes[1..] {
         follower.catch_up().await;
     }
@@ -82,7 +82,7 @@ async fn second_change_is_dropped(lab: Lab) {
     let mut nodes = lab.cluster(5).await;
     leader_first(&mut nodes).await;
     let (first, second) = (nodes[3].view().await.id, nodes[4].view().await.id);
-    // Nothing commits without the paused node, and no leader is elected without a node that has the first change.
+    // Nothing commits while the third node is paused, and any later leader must have the first removal in its log.
     nodes[3..].iter_mut().for_each(|node| node.kill());
     nodes[2].pause();
     for peer in [first, second] {
@@ -96,7 +96,7 @@ async fn second_change_is_dropped(lab: Lab) {
     let peers = nodes[0].view().await.peers;
     let listed = [first, second].map(|peer| peers.contains_key(&peer));
     assert_eq!(listed, [false, true], "{peers:?}");
-    // After its timeout the same request is a new proposal.
+    // Once the dropped request has timed out, repeating it makes a new proposal.
     let retried = nodes[0].delete(&format!("/cluster/peer/{second}")).await;
     assert_eq!(retried.result(), json!(true));
     assert!(!nodes[0].view().await.peers.contains_key(&second));
@@ -123,7 +123,7 @@ async fn a_peer_removed_while_down_disrupts_elections(lab: Lab) {
         .term;
     let back = nodes[2].spec.start();
     if patched {
-        // It has lost its leader, and will not find another.
+        // The removed peer has lost its leader, and will not find another.
         back.until_view("pre-vote starts", 30, |v| {
             v.role.as_deref() == Some("PreCandidate")
         })

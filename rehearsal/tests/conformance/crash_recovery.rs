@@ -1,4 +1,4 @@
-//! What the patch `durable-writes` guarantees after `kill -9`. Each test is skipped without it.
+//! What the patch `durable-writes` guarantees after `kill -9`. Each test is skipped without that patch.
 
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -57,7 +57,7 @@ async fn a_large_update_survives_concurrent_flushes(lab: Lab) {
     let change = json!({"payload": {"n": 1}, "points": (0..POINTS).collect::<Vec<_>>()});
     let changed = node.post("/collections/c/points/payload?wait=true", change);
     changed.await.result();
-    // Writes to the other segment move the start of the log past that update.
+    // Writes to the other segment advance the WAL's acknowledged index past the large payload update.
     let log = node
         .spec
         .dir
@@ -67,7 +67,7 @@ async fn a_large_update_survives_concurrent_flushes(lab: Lab) {
     until("the update has left the log", s(30), async || {
         let text = std::fs::read_to_string(&log)?;
         let first: Value = serde_json::from_str(&text)?;
-        // After an empty entry, the upsert and the update.
+        // WAL entries 0 to 2 are an empty entry, the upsert and the payload update.
         let past = first["ack_index"].as_u64() > Some(2);
         past.then_some(()).context(text)
     })

@@ -32,7 +32,7 @@ impl Node {
         }
     }
 
-    /// Make an index and wait for it.
+    /// Creates a payload index and waits until it is built.
     async fn index(&self, collection: &str, field: &str, schema: &Value) {
         let client = self.api();
         let made = client
@@ -41,7 +41,7 @@ impl Node {
         assert_eq!(made.unwrap().status, UpdateStatus::Completed);
     }
 
-    /// Change aliases by a raw request.
+    /// Sends these alias actions as a raw REST request.
     async fn alias(&self, actions: Value) -> crate::subject::Answer {
         let request = json!({"actions": actions});
         self.post("/collections/aliases", request).await
@@ -64,7 +64,7 @@ fn give(alias: &str, collection: &str) -> Value {
     json!({"create_alias": {"alias_name": alias, "collection_name": collection}})
 }
 
-/// One of each kind of setting.
+/// A create-collection request that uses one of each kind of setting.
 fn everything() -> Value {
     json!({
         "vectors": {
@@ -96,7 +96,7 @@ fn everything() -> Value {
     })
 }
 
-/// Creates `d` from the description of `c` and returns the differences.
+/// Creates collection `d` from the description of `c`, and returns that description and how `d` differs from it.
 async fn again(node: &Node) -> (Description, Vec<String>) {
     let client = node.api();
     let described = client.describe_collection("c").await.unwrap();
@@ -166,7 +166,7 @@ async fn a_collection_is_recreated_from_its_description(lab: Lab) {
     assert_eq!(described.differences(&there), [""; 0]);
 }
 
-/// The same holds for a collection with default settings, and on a node that has none of its replicas.
+/// A collection with default settings can be recreated from its description, even on a node with none of its replicas.
 async fn a_default_collection_is_recreated_from_its_description(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
@@ -189,7 +189,7 @@ async fn a_default_collection_is_recreated_from_its_description(lab: Lab) {
     }
 }
 
-/// With custom sharding the keys are listed, and a new key inherits the existing indexes.
+/// With custom sharding the shard keys are listed, and a new shard key inherits the existing payload indexes.
 async fn a_key_gets_the_indexes(lab: Lab) {
     let node = lab.founder().await;
     let body = json!({
@@ -471,7 +471,7 @@ async fn aliases_are_deleted_with_their_collection(lab: Lab) {
         assert_eq!(node.count_in("a").await, Err(Some(404)));
         assert_eq!(node.count_in("of_d").await, Ok(4));
     }
-    // The names can be reused.
+    // The name of a deleted alias can be reused for a collection.
     nodes[0].filled("a", 1).await;
     assert_eq!(nodes[0].count_in("a").await, Ok(1));
 }
@@ -506,7 +506,7 @@ async fn a_recreated_collection_has_a_new_uuid(lab: Lab) {
     for node in &nodes {
         assert_eq!(seen(node, &json!({"theirs": 7})).await, first);
     }
-    // Removing a key again, or one that never existed, succeeds.
+    // Removing a metadata key that is already gone, or never existed, succeeds.
     unmark("mark").await.unwrap();
     unmark("other").await.unwrap();
     assert!(nodes[0].api().delete_collection("c").await.unwrap());

@@ -65,7 +65,7 @@ async fn the_patch_prevents_an_accidental_bootstrap(lab: Lab) {
     }
 }
 
-/// An empty variable is a usage error, not "unset".
+/// An empty `QDRANT_BOOTSTRAP` or `QDRANT_URI` is a usage error; it is not treated as unset.
 async fn empty_variables_are_usage_errors(lab: Lab) {
     for key in ["QDRANT_BOOTSTRAP", "QDRANT_URI"] {
         let mut node = lab.node(1).without_uri().env(key, "").start();
@@ -73,7 +73,7 @@ async fn empty_variables_are_usage_errors(lab: Lab) {
     }
 }
 
-/// Addresses may come from the environment.
+/// The peer's own address may come from `QDRANT_URI` instead of `--uri`.
 async fn uri_from_the_environment(lab: Lab) {
     let node = lab
         .node(1)

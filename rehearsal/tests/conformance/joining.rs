@@ -1,4 +1,4 @@
-//! Joining a cluster (traps T2, T3).
+//! How a new peer joins a cluster, and how a join fails.
 
 use anyhow::{bail, ensure};
 use futures::future::join_all;
@@ -15,7 +15,7 @@ async fn second_joins_and_becomes_voter(lab: Lab) {
     assert_eq!(view.peers[&view.id], format!("{}/", lab.uri(2)));
 }
 
-/// Five peers join at once through different members; a rejected one retries on the same disk.
+/// Five peers join at once through the first peer; any that is rejected retries on the same disk.
 async fn five_join_at_once(lab: Lab) {
     let first = lab.founder().await;
     let specs: Vec<_> = (2..=6).map(|n| lab.node(n).join(&lab.uri(1))).collect();
@@ -34,8 +34,8 @@ async fn join_through_a_follower(lab: Lab) {
     nodes[0].is_voter_among(3).await;
 }
 
-/// If the connection is refused, it exits with 101 immediately and keeps its peer id at term 0. A retry on the same
-/// disk succeeds with the same id.
+/// If the bootstrap peer refuses the connection, the new peer exits with 101 immediately and keeps its peer id at
+/// term 0. A retry on the same disk succeeds with the same id.
 async fn failed_join_keeps_id_and_can_be_repeated(lab: Lab) {
     let spec = lab.node(2).join(&lab.uri(1));
     let mut node = spec.start();
@@ -56,7 +56,7 @@ async fn failed_join_keeps_id_and_can_be_repeated(lab: Lab) {
     assert_eq!(view.id, id);
 }
 
-/// Until the join has succeeded no port is open.
+/// A new peer opens no port until its join has succeeded.
 async fn no_port_is_open_until_joined(lab: Lab) {
     let first = lab.founder().await;
     first.pause();
@@ -74,7 +74,7 @@ async fn no_port_is_open_until_joined(lab: Lab) {
     second.is_voter_among(2).await;
 }
 
-/// If the bootstrap peer never responds, it exits with 101 after 15 s.
+/// If the bootstrap peer never responds, the new peer exits with 101 after 15 s.
 async fn join_into_a_black_hole_ends_after_15_s(lab: Lab) {
     let first = lab.founder().await;
     first.pause();
@@ -83,7 +83,7 @@ async fn join_into_a_black_hole_ends_after_15_s(lab: Lab) {
     assert_took(second.started, 15);
 }
 
-/// If the bootstrap peer knows no leader, it exits with 101 after 10 s.
+/// If the bootstrap peer knows no leader, the new peer exits with 101 after 10 s.
 async fn join_without_a_leader_ends_after_10_s(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].kill();
@@ -153,7 +153,7 @@ async fn join_after_the_first_peer_was_removed(lab: Lab) {
 }
 
 /// A peer id that returns with an empty disk is admitted but never catches up, because the leader assumes that it still
-/// has its old log (trap T12). The cluster effectively loses a voter.
+/// has its old log. The cluster effectively loses a voter.
 async fn reused_id_with_an_empty_disk_never_catches_up(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     let third = lab

@@ -1,4 +1,4 @@
-//! What Qdrant's status endpoints report, and what they do not prove (traps T11, T14, T15).
+//! What Qdrant's status endpoints report, and what they do not prove.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::subject::{Lab, assert_took, s, until};
 async fn leader_is_null_then_zero(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes.iter_mut().for_each(|node| node.kill());
-    // With this tick its first election is minutes away.
+    // With a 10 s Raft tick, the node's first election is minutes away.
     let tick = "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS";
     let mut again = lab.node(2).env(tick, "10000").start();
     let first = until("REST", s(20), async || again.cluster().await).await;
@@ -94,7 +94,7 @@ async fn readyz_is_a_latch(lab: Lab) {
     }
 }
 
-/// Failed deliveries are kept by address, also after the peer was removed.
+/// `GET /cluster` reports failed Raft messages by peer address, even after that peer was removed.
 async fn failures_outlive_the_peer(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
@@ -120,7 +120,7 @@ async fn failures_outlive_the_peer(lab: Lab) {
 }
 
 /// Telemetry reports collection parameters and placement immediately, even while most replicas of a shard hang and the
-/// collection info request blocks on them (T9).
+/// collection info request blocks on them.
 async fn telemetry_responds_while_replicas_hang(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(2, 2, 10).await;

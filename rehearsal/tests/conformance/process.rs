@@ -1,10 +1,10 @@
-//! How the process exits on signals.
+//! How Qdrant exits on signals.
 
 use anyhow::bail;
 
 use crate::subject::{Lab, s};
 
-/// On SIGTERM it logs the shutdown and promptly exits with 0.
+/// On SIGTERM Qdrant logs the shutdown and promptly exits with 0.
 async fn sigterm_ends_cleanly(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[1].term();
@@ -30,8 +30,8 @@ async fn sigkill_loses_nothing(lab: Lab) {
     .await;
 }
 
-/// On SIGINT under continuous writes over one connection, it exits with 0 immediately (SIGTERM would wait 30 s for that
-/// connection), and every acknowledged write survives.
+/// On SIGINT under continuous writes over one connection, Qdrant exits with 0 immediately (SIGTERM would wait 30 s for
+/// that connection), and every acknowledged write survives.
 async fn sigint_under_load_loses_nothing(lab: Lab) {
     let mut node = lab.founder().await;
     node.create(1, 1, 10).await;

@@ -76,7 +76,7 @@ async fn equal_replicas_have_equal_recovery_points(lab: Lab) {
 }
 
 /// Missed writes show in the recovery point only until the same writer writes again; after that only the points differ.
-/// Replacing the Active replica from another one restores everything.
+/// Replacing the incomplete replica by a transfer from a complete one restores all points.
 async fn an_incomplete_replica_is_replaced(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -125,7 +125,7 @@ async fn an_incomplete_replica_is_replaced(lab: Lab) {
     let change = json!({"replicate_shard": route});
     let answer = nodes[0].post("/collections/c/cluster", change).await;
     assert_eq!(answer.result(), json!(true));
-    // Writes made during the transfer arrive too.
+    // Writes made during the transfer also reach the target replica.
     let answer = nodes[1]
         .put("/collections/c/points?wait=true", points(30..35))
         .await;

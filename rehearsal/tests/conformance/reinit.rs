@@ -83,7 +83,7 @@ async fn a_survivor_alone_keeps_all(lab: Lab) {
     until_count(&node, 30).await;
 }
 
-/// Restarting with the flag again, and then without it, changes nothing.
+/// Restarting with `--reinit` a second time, and then without it, changes nothing.
 async fn alone_twice_then_without_the_flag(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     for spec in [alone(lab.node(3)), alone(lab.node(3)), lab.node(3)] {
@@ -113,7 +113,7 @@ async fn the_second_survivor_keeps_its_points(lab: Lab) {
     until_local(&second, 40).await;
     until_local(&first, 40).await;
 
-    // Both start again as any other member does.
+    // Both survivors can now restart normally, without `--reinit`.
     first.kill();
     second.kill();
     let (first, second) = (lab.node(3).start(), lab.node(4).start());
@@ -203,7 +203,7 @@ async fn a_stale_replica_is_declared_active(lab: Lab) {
     let first = alone(lab.node(1)).start();
     first.leads_itself().await;
     assert_eq!(first.replicas().await.unwrap()[&(0, id)], "Dead");
-    // Disable its own recovery, which would race with the behaviour under test if it saw the replica Dead first.
+    // Disable the node's automatic recovery of Dead replicas, which would race with the behaviour under test.
     let third = joining(&lab, 3, 1).without_recovery().start();
     third.is_voter_among(2).await;
     third.until_replica(0, id, "Active", 60).await;
@@ -227,7 +227,7 @@ async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     nodes[0].write(10..20).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
     nodes[1].kill();
-    // It learns from the first node that its replica is Dead, and must not recover it from there.
+    // The third node learns from the first that its replica is Dead, and must not recover the replica from there.
     let third = lab.node(3).without_recovery().start();
     third.catch_up().await;
     assert_eq!(third.replicas().await.unwrap()[&(0, id)], "Dead");
@@ -242,8 +242,8 @@ async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     until_local(&third, 20).await;
 }
 
-/// The flag must be used with a bootstrap peer only once. A voter that repeats it needs a quorum that includes itself,
-/// and in a larger cluster it would be an old id with an empty log (trap T12). Without the flag it rejoins normally.
+/// A peer may join with `--reinit` only once. A voter that does so again needs a quorum that includes itself, and in a
+/// larger cluster it would be a known id with an empty log, which never catches up. Without the flag it rejoins.
 async fn a_second_reinit_join_fails(lab: Lab) {
     wreck(&lab, 1, 4).await;
     let first = alone(lab.node(3)).start();
@@ -286,13 +286,13 @@ async fn a_higher_term_fences_out_the_former_peers(lab: Lab) {
     );
 }
 
-/// Without that term jump, the old peers' vote requests depose the survivor.
+/// Unless the survivor's Raft term is raised far ahead, the old peers' vote requests depose it.
 async fn former_peers_disturb(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
     let view = node.leads_itself().await;
     assert_eq!(view.id, views[2].id);
-    // A few elections later.
+    // Simulate a few elections among the old peers.
     lab.node(1).raise_term(5);
     let _former: Vec<Node> = [1, 2, 4].map(|n| lab.node(n).start()).into();
     node.until_view("terms go up", 60, |v| v.term > view.term)
@@ -309,7 +309,7 @@ async fn a_survivor_that_lags_shows_a_lower_commit(lab: Lab) {
     }
     let ahead = nodes[0].view().await;
     nodes.iter_mut().for_each(Node::kill);
-    // One at a time: together they are a quorum, and the third would catch up.
+    // Start the nodes one at a time: together they would have a quorum, and the lagging node would catch up.
     let commit_alone = async |n| {
         let node = lab.node(n).start();
         until("REST", s(20), async || node.cluster().await)

@@ -1,4 +1,4 @@
-//! Peer removal and the checks that Qdrant does and does not make (traps T5, T6).
+//! Peer removal, and the safety checks that Qdrant does and does not make for it.
 
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ async fn removed_live_peer_deletes_its_points(lab: Lab) {
             v.thread.contains("stopped") || v.leader == Some(0)
         })
         .await;
-    // A peer that never learns of its removal keeps them (see removed_live_peer_stops_or_campaigns).
+    // A peer that never learns of its removal keeps its points (see `removed_live_peer_stops_or_campaigns`).
     if view.thread.contains("stopped") {
         assert_eq!(nodes[at].local_points().await.unwrap(), 0);
     }

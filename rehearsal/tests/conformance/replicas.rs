@@ -1,4 +1,4 @@
-//! Placement, dead replicas, their recovery (traps T7, T8, T10).
+//! Replica placement, Dead replicas and their recovery.
 
 use std::fs;
 use std::path::Path;
@@ -148,7 +148,7 @@ async fn missing_replicas_are_never_added(lab: Lab) {
     .await;
 }
 
-/// A dead peer is given replicas like any other.
+/// A new collection's replicas are placed on a dead peer like on any other peer.
 async fn placement_counts_the_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let dead = nodes[2].view().await.id;
@@ -241,7 +241,7 @@ async fn unconfirmed_first_write_is_lost(lab: Lab) {
     assert_eq!(nodes[0].count().await.unwrap(), 0);
 }
 
-/// The complementary case: after one successful write, an unacknowledged write is applied.
+/// Without a quorum, an unacknowledged write is still applied if the process has already written to that shard.
 async fn unconfirmed_later_write_is_kept(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -257,7 +257,7 @@ async fn unconfirmed_later_write_is_kept(lab: Lab) {
 async fn too_few_replicas_refuse_a_write(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
-    // Have every node coordinate a write first, so that the clock tick 0 rule does not interfere.
+    // Make one successful write first, because a process's first write to a shard (clock tick 0) behaves differently.
     nodes[0].write(0..10).await;
     let needs = async |node: &Node, copies: u64| {
         let body = json!({"params": {"write_consistency_factor": copies}});

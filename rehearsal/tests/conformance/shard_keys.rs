@@ -11,7 +11,7 @@ use crate::subject::{Answer, Lab, Node, s, until};
 const SHARDS: &str = "/collections/c/shards";
 
 impl Node {
-    /// A collection `c` with custom sharding.
+    /// Create the collection `c` with custom sharding.
     async fn create_custom(&self, factor: u64) {
         let body = json!({
             "vectors": {"size": 1, "distance": "Dot"},
@@ -27,25 +27,25 @@ impl Node {
         self.put(SHARDS, request).await
     }
 
-    /// Create a key.
+    /// Create a shard key, and assert that the request succeeds.
     async fn key(&self, request: Value) {
         assert_eq!(self.ask_key(request).await.result(), json!(true));
     }
 
-    /// Delete a key.
+    /// Delete a shard key.
     async fn drop_key(&self, key: &str) -> Answer {
         let request = json!({"shard_key": key});
         self.post("/collections/c/shards/delete", request).await
     }
 
-    /// Write points with a key, and wait.
+    /// Write points under a shard key, and wait until they are applied.
     async fn write_to(&self, key: Value, ids: std::ops::Range<u64>) -> Answer {
         let mut request = points(ids);
         request["shard_key"] = key;
         self.put("/collections/c/points?wait=true", request).await
     }
 
-    /// Count the points of a key.
+    /// Count the points under a shard key.
     async fn count_of(&self, key: Value) -> Answer {
         let request = json!({"exact": true, "shard_key": key});
         self.post("/collections/c/points/count", request).await
@@ -72,7 +72,7 @@ impl Node {
     }
 }
 
-/// A collection starts without shards; each key has its own shards, points and replicas.
+/// A custom-sharded collection starts without shards; each shard key has its own shards, points and replicas.
 async fn a_key_has_its_own_shards(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create_custom(1).await;
@@ -183,8 +183,8 @@ async fn refused_keys(lab: Lab) {
     check(&unknown, &answer, "Shard key \"b\" not found");
 }
 
-/// Deleting a key deletes its shards. New ids continue after the highest remaining one, so a deleted id can be reused,
-/// empty, by another key.
+/// Deleting a shard key deletes its shards. New shard ids continue after the highest remaining id, so another key can
+/// reuse a deleted id for a new, empty shard.
 async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create_custom(2).await;
@@ -209,8 +209,8 @@ async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     }
 }
 
-/// Replicas follow `placement`, limited to the number of peers in it. Without a replication factor a key takes the
-/// collection's current one and keeps it.
+/// A shard key's replicas follow `placement`, limited to the number of peers in it. Without its own replication factor,
+/// a key takes the collection's current factor and keeps it.
 async fn replicas_of_a_key(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create_custom(1).await;
@@ -243,7 +243,7 @@ async fn a_key_may_be_placed_on_a_dead_peer(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create_custom(3).await;
     let dead = nodes[2].view().await.id;
-    // Until all versions are known, the replicas of a new key start as Active.
+    // Until all peers' Qdrant versions are known, the replicas of a new shard key start as Active.
     versions_known(&nodes[0], 3).await;
     nodes[2].kill();
     let path = format!("{SHARDS}?timeout=4");

@@ -35,7 +35,7 @@ async fn recover(node: &Node, shard: u64, body: serde_json::Value) -> crate::sub
     node.put(&path, body).await
 }
 
-/// The archive is properly terminated and has the files that a restore needs.
+/// A streamed shard snapshot is a properly terminated tar archive with the files that a restore needs.
 async fn a_stream_is_a_complete_archive(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -80,7 +80,7 @@ async fn streams_are_refused(lab: Lab) {
     let other = &nodes[usize::from(holder == first)];
     let refused = other.get("/collections/c/shards/0/snapshot").await;
     assert_eq!(refused.status, 400, "{refused:?}");
-    // Plain text, unlike every other error response.
+    // Qdrant returns this error as plain text, unlike every other error response.
     let text = refused.body.as_str().unwrap_or_default();
     assert!(text.contains("not a local"), "{refused:?}");
     let refused = other.get("/collections/c/shards/7/snapshot").await;
@@ -118,7 +118,7 @@ async fn one_file_restores_every_replica(lab: Lab) {
     }
 }
 
-/// A stream contains the writes acknowledged before it began, and no later ones.
+/// A streamed shard snapshot contains the writes acknowledged before it began, and no later ones.
 async fn a_stream_is_the_state_at_its_start(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -175,7 +175,7 @@ async fn recovery_by_url_creates_a_replica(lab: Lab) {
 }
 
 /// Every start deletes `tmp` in the snapshots directory, even if a separate temp directory is configured and other
-/// nodes are using it. Other files are kept. With our patch and a separate temp directory, it is left alone.
+/// nodes are using it. Other files are kept. With our patch and a separate temp directory, `tmp` is kept too.
 async fn a_start_deletes_what_is_temporary_in_its_directories(lab: Lab) {
     let shared = lab.node(1).dir.with_file_name("shared");
     let there = |path: &str| {

@@ -31,17 +31,17 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// A lab with the stand-in.
+    /// A test environment that runs the stand-in.
     pub async fn standin(test: &str) -> Self {
         Self::with(env!("CARGO_BIN_EXE_standin").into(), test).await
     }
 
-    /// A lab with the real binary, if `QDRANT_BIN` names one.
+    /// A test environment that runs the real Qdrant, if `QDRANT_BIN` names one.
     pub async fn real(test: &str) -> Option<Self> {
         match std::env::var_os("QDRANT_BIN") {
             Some(program) => Some(Self::with(program.into(), test).await),
             None => {
-                // `cargo test -- --nocapture` shows it when the test passes.
+                // This message is visible only with `cargo test -- --nocapture`, because the test passes.
                 eprintln!("skipped: {test} on the real binary: QDRANT_BIN is not set");
                 None
             }
@@ -74,12 +74,12 @@ impl Lab {
         Build::parse(&said).unwrap().patches.contains(name)
     }
 
-    /// Whether it has the patch `write-fence`, as the stand-in does.
+    /// Whether the program under test has the `write-fence` patch, which the stand-in always simulates.
     pub fn fences_writes(&self) -> bool {
         self.program.as_os_str() == env!("CARGO_BIN_EXE_standin") || self.has_patch("write-fence")
     }
 
-    /// Node `n` (1..=200), on the address and the disk that belong to `n`.
+    /// The start configuration of node `n` (1..=200), with its own loopback address and disk.
     pub fn node(&self, n: u8) -> Spec {
         let ip = Ipv4Addr::new(127, 77, self.block, n);
         let host = ip.to_string();
@@ -123,7 +123,7 @@ impl Lab {
         let mut nodes = vec![self.founder().await];
         for at in 2..=n {
             let node = self.node(at).join(&self.uri(1)).start_joined().await;
-            // Raft drops a join that arrives during this promotion.
+            // Wait for the promotion to voter, because Raft drops any join that arrives during it.
             node.is_voter_among(at as usize).await;
             nodes.push(node);
         }
@@ -135,7 +135,7 @@ impl Lab {
     }
 }
 
-/// How to start a node.
+/// The flags, environment and disk with which a Qdrant node is started.
 #[derive(Clone)]
 pub struct Spec {
     program: PathBuf,
@@ -147,55 +147,55 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// Join through this address.
+    /// Make the node join through the peer at this address.
     pub fn join(mut self, bootstrap: &str) -> Self {
         self.args.extend(["--bootstrap".into(), bootstrap.into()]);
         self
     }
 
-    /// Without `--uri`.
+    /// Start the node without `--uri`.
     pub fn without_uri(mut self) -> Self {
         self.args.drain(..2);
         self
     }
 
-    /// With one more flag.
+    /// Add a command-line argument.
     pub fn arg(mut self, arg: &str) -> Self {
         self.args.push(arg.into());
         self
     }
 
-    /// With one more variable.
+    /// Set an environment variable.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.insert(key.into(), value.into());
         self
     }
 
-    /// Its Dead replicas stay Dead: it requests no transfer to recover them.
+    /// Keep the node from requesting transfers to recover its Dead replicas, so that they stay Dead.
     pub fn without_recovery(self) -> Self {
         let limit = "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT";
         self.env(limit, "0")
     }
 
-    /// Without this variable.
+    /// Unset an environment variable.
     pub fn without_env(mut self, key: &str) -> Self {
         self.env.remove(key);
         self
     }
 
-    /// With an API key, which the test's requests also send.
+    /// Set the node's API key, which the test's requests also send.
     pub fn key(mut self, key: &str) -> Self {
         self.key = Some(key.into());
         self.env("QDRANT__SERVICE__API_KEY", key)
     }
 
-    /// On another, empty disk.
+    /// Give the node a new, empty disk.
     pub fn empty_disk(mut self, name: &str) -> Self {
         self.dir.set_file_name(name);
         self
     }
 
-    /// `raft_state.json` as it is now.
+    /// The current contents of the node's `raft_state.json`.
     pub fn raft_state(&self) -> Value {
         let text = fs::read(self.dir.join("storage/raft_state.json")).unwrap();
         serde_json::from_slice(&text).unwrap()
@@ -245,7 +245,7 @@ impl Spec {
         }
     }
 
-    /// Start, and start again whenever the join fails, until REST answers.
+    /// Start the node, and restart it whenever its join fails, until its REST API responds.
     pub async fn start_joined(&self) -> Node {
         let until = Instant::now() + Duration::from_secs(60);
         loop {
@@ -279,13 +279,13 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The `result`, if this is a success.
+    /// The response's `result` field. Panics unless the status is 200.
     pub fn result(self) -> Value {
         assert_eq!(self.status, 200, "{self:?}");
         self.body["result"].clone()
     }
 
-    /// The text of the error.
+    /// The response's error message. Panics if there is none.
     pub fn error(&self) -> &str {
         self.body["status"]["error"]
             .as_str()
@@ -293,7 +293,7 @@ impl Answer {
     }
 }
 
-/// A running process.
+/// A running Qdrant process, real or stand-in, which is killed on drop.
 pub struct Node {
     child: Child,
     pub spec: Spec,
@@ -303,7 +303,7 @@ pub struct Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ended = self.child.kill();
         let _status = self.child.wait();
     }
@@ -318,7 +318,7 @@ impl Node {
         kill(self.pid(), signal).unwrap();
     }
 
-    /// SIGSTOP, and wait until every thread has stopped: until then the process still answers.
+    /// Send SIGSTOP and wait until every thread has stopped, because until then the process still responds.
     pub fn pause(&self) {
         self.signal(Signal::SIGSTOP);
         let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
@@ -326,38 +326,38 @@ impl Node {
         assert!(matches!(status, WaitStatus::Stopped(..)), "{status:?}");
     }
 
-    /// SIGCONT.
+    /// Send SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
     }
 
-    /// SIGTERM.
+    /// Send SIGTERM.
     pub fn term(&self) {
         self.signal(Signal::SIGTERM);
     }
 
-    /// SIGINT.
+    /// Send SIGINT.
     pub fn interrupt(&self) {
         self.signal(Signal::SIGINT);
     }
 
-    /// SIGKILL, and wait until it is gone.
+    /// Send SIGKILL and wait for the process to exit.
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Its disk has a directory for collection `c`.
+    /// Whether the node's disk has a directory for collection `c`.
     pub fn has_folder(&self) -> bool {
         self.spec.dir.join("storage/collections/c").is_dir()
     }
 
-    /// Its output from all runs on this disk.
+    /// The node's log output from all runs on this disk.
     pub fn log(&self) -> String {
         fs::read_to_string(self.spec.dir.join("log")).unwrap_or_default()
     }
 
-    /// The end of its output.
+    /// The last lines of the node's log, for assertion messages.
     pub fn tail(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
@@ -368,7 +368,7 @@ impl Node {
         )
     }
 
-    /// Wait for the end of the process.
+    /// Wait for the process to exit, and panic after `limit`.
     pub async fn exit(&mut self, limit: Duration) -> ExitStatus {
         let until = Instant::now() + limit;
         loop {
@@ -384,7 +384,6 @@ impl Node {
         }
     }
 
-    /// Whether the process runs.
     pub fn alive(&mut self) -> bool {
         self.child.try_wait().unwrap().is_none()
     }
@@ -395,13 +394,13 @@ impl Node {
         TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok()
     }
 
-    /// A request with the node's own key.
+    /// Send a REST request with the node's own API key.
     pub async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Result<Answer> {
         self.call_with(self.spec.key.as_deref(), method, path, body)
             .await
     }
 
-    /// A request with this key.
+    /// Send a REST request with the given API key, or none.
     pub async fn call_with(
         &self,
         key: Option<&str>,
@@ -435,28 +434,24 @@ impl Node {
         (status, answer.bytes().await.unwrap().to_vec())
     }
 
-    /// GET.
     pub async fn get(&self, path: &str) -> Answer {
         self.call("GET", path, None)
             .await
             .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
-    /// PUT.
     pub async fn put(&self, path: &str, body: Value) -> Answer {
         self.call("PUT", path, Some(body))
             .await
             .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
-    /// POST.
     pub async fn post(&self, path: &str, body: Value) -> Answer {
         self.call("POST", path, Some(body))
             .await
             .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
-    /// DELETE.
     pub async fn delete(&self, path: &str) -> Answer {
         self.call("DELETE", path, None)
             .await
@@ -464,7 +459,7 @@ impl Node {
     }
 }
 
-/// Retry until it succeeds. On timeout, panic with the last error.
+/// Retry `attempt` until it succeeds. On timeout, panic with the last error.
 pub async fn until<T>(
     what: &str,
     limit: Duration,
@@ -494,8 +489,8 @@ pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> R
     }
 }
 
-/// The delay that a busy machine may add. It is shorter than Qdrant's 10 s timeouts, so a wait for one of those
-/// still fails a test that expects none.
+/// The extra delay that timing assertions tolerate on a busy machine. It is shorter than Qdrant's 10 s timeouts, so a
+/// test still fails if it hits such a timeout unexpectedly.
 pub const SLACK: Duration = s(6);
 
 /// Asserts that the time since `start` matches a Qdrant timeout of `seconds`; 0 means that no timeout was hit.
@@ -506,7 +501,7 @@ pub fn assert_took(start: Instant, seconds: u64) {
     assert!(expected.contains(&took), "took {took:?}, not {expected:?}");
 }
 
-/// Seconds.
+/// Shorthand for [`Duration::from_secs`].
 pub const fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }

@@ -1,4 +1,4 @@
-//! Replicating and moving shards (trap T9).
+//! Replicating and moving shards.
 
 use std::time::{Duration, Instant};
 
@@ -126,7 +126,7 @@ async fn dead_address_delays_a_transfer(lab: Lab) {
     for node in &nodes {
         ids.push(node.view().await.id);
     }
-    // Neither the source, nor the first, nor the target.
+    // Kill a node that is not the transfer's source or target, nor the first node, which receives the requests.
     let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
     let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
     nodes[dead].kill();
@@ -170,7 +170,7 @@ async fn restart_by_another_method(lab: Lab) {
     assert_eq!(again.status, 400, "{again:?}");
     nodes[0].until_replica(0, ids[to], "Active", 60).await;
     assert_eq!(nodes[to].local_points().await.unwrap(), 10);
-    // The replica is Active a moment before the transfer is unlisted.
+    // The replica becomes Active a moment before the transfer disappears from the list.
     nodes[0].catch_up().await;
     let over = nodes[0].post(CLUSTER, restart).await;
     assert_eq!(over.status, 404, "{over:?}");
@@ -216,8 +216,8 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
         points => bail!("{points} points"),
     };
     until("all points have arrived", s(60), has_all).await;
-    // Freeze the source in this window, briefly enough that it keeps its leader. A busy machine may miss the window;
-    // the move has then finished and both requests are rejected.
+    // Freeze the source at the end of its ten-second wait, briefly enough that it keeps its leader. A busy machine may
+    // miss that window; the move has then finished and both requests are rejected.
     holds("they stay", s(9), has_all).await;
     source.pause();
     let answers = [ask("abort_transfer").await, ask("move_shard").await];

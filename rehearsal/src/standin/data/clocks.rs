@@ -8,7 +8,7 @@ use std::path::Path;
 /// The latest tick of each writer. The stand-in uses timestamps as ticks, so that they never decrease.
 pub(crate) type Ticks = BTreeMap<u64, u64>;
 
-/// The clocks of one replica.
+/// A replica's write clocks: the latest tick that it has seen from each writing peer.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     newest: Ticks,
@@ -37,13 +37,13 @@ impl Clocks {
         Ok(Self { newest, file })
     }
 
-    /// Advances the clocks to the ticks of a write or a transfer.
+    /// Advances the replica's clocks to the ticks that arrived with a write or a shard transfer.
     pub(crate) fn advance(&mut self, ticks: &Ticks) -> io::Result<()> {
         advance(&mut self.newest, ticks);
         write(&mut self.file, ticks)
     }
 
-    /// The latest tick of each writer.
+    /// The latest clock tick seen from each writing peer.
     pub(crate) fn newest(&self) -> &Ticks {
         &self.newest
     }

@@ -1,4 +1,4 @@
-//! Replicas that are listed and not loaded: every read and write of them fails
+//! Dummy shards: replicas that are in the cluster state but not loaded, so every read and write of them fails
 //! (upstream shards/dummy_shard.rs, and `load` in shards/replica_set/mod.rs).
 
 use std::io;
@@ -24,7 +24,7 @@ pub(crate) fn check_loaded(node: &Node, collection: &str, shard_id: u32) -> Resu
     }
 }
 
-/// A transfer replaces the replica with an empty one.
+/// Removes the replica's initialization marker, because an incoming transfer replaces the replica with an empty one.
 pub(crate) fn replace(node: &Node, collection: &str, shard_id: u32) -> io::Result<()> {
     match std::fs::remove_file(flag(node, collection, shard_id)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

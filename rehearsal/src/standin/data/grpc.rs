@@ -12,7 +12,7 @@ use super::store;
 use crate::standin::error::ApiError;
 use crate::standin::node::Node;
 
-/// Serves one call, and returns the response message.
+/// Serves one internal gRPC call, and returns the encoded response message.
 pub(crate) async fn call(
     node: &Arc<Node>,
     service: &str,
@@ -95,16 +95,16 @@ pub(crate) async fn call(
         shard_id,
         points: points.ok_or_else(invalid)?,
         copy: false,
-        // Without a clock tag no clock advances, and without a Raft index the write fence lets it pass.
+        // The request has no clock tag, so no clock advances, and no Raft index, so the write fence accepts it.
         clocks: Ticks::new(),
         after: node.read(|inner| inner.raft.applied),
     };
     super::upsert_local(node, &write).await?;
-    // `UpdateStatus.Completed`.
+    // Respond with `UpdateStatus.Completed`.
     Ok(bytes(1, &number(2, 2)))
 }
 
-/// The collection, the shard, and the public request inside an internal one.
+/// Extracts the collection name, the shard id and the wrapped public request from an internal gRPC request.
 fn unwrap(message: &[u8]) -> Option<((String, u32), Fields<'_>)> {
     let internal = Fields::of(message)?;
     let public = internal.nested(1)?;
@@ -136,7 +136,7 @@ fn encode_id(point: &Value) -> Option<Vec<u8>> {
     })
 }
 
-/// A `RetrievedPoint`.
+/// Encodes a point as a `RetrievedPoint` message.
 fn encode_point(point: &Value) -> Option<Vec<u8>> {
     let id = encode_id(point)?;
     let payload = match point.get("payload").and_then(Value::as_object) {
@@ -150,7 +150,7 @@ fn encode_point(point: &Value) -> Option<Vec<u8>> {
     Some([bytes(1, &id), payload, bytes(4, &vectors)].concat())
 }
 
-/// A `PointStruct`.
+/// Decodes a `PointStruct` message into a JSON point.
 fn decode_point(message: &[u8]) -> Option<Value> {
     let point = Fields::of(message)?;
     let vectors = point.nested(4)?;
@@ -165,7 +165,7 @@ fn decode_point(message: &[u8]) -> Option<Value> {
     Some(json!({"id": id, "vector": vector, "payload": payload}))
 }
 
-/// A `VectorOutput`.
+/// Encodes a dense, sparse or multi-vector as a `VectorOutput` message.
 fn encode_vector(vector: &Value) -> Option<Vec<u8>> {
     if let Some(indices) = vector.get("indices") {
         let indices = indices.as_array()?.iter();
@@ -181,7 +181,7 @@ fn encode_vector(vector: &Value) -> Option<Vec<u8>> {
     Some(bytes(101, &floats(vector)?))
 }
 
-/// The first field of a dense or sparse vector.
+/// Encodes a list of numbers as packed floats in field 1, where dense and sparse vectors keep their values.
 fn floats(list: &Value) -> Option<Vec<u8>> {
     let components = list.as_array()?.iter();
     let components = components.map(|x| Some((x.as_f64()? as f32).to_le_bytes()));

@@ -30,7 +30,7 @@ pub(crate) use transfer::sync_peers;
 
 /// Timeout for probing a peer before requesting a transfer from it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Minimum interval between identical proposals about a local replica.
+/// Minimum interval before a Raft proposal about the same replica is repeated.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Opens every local replica in the replicated state and creates each collection's directory.
@@ -69,7 +69,7 @@ pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
             shard_id,
         } => {
             let key = (collection, shard_id, node.id);
-            // Reported when consensus is next idle, like any replica that missed a write.
+            // `sync_own_replicas` later proposes it as Dead, like any replica that missed a write.
             node.change(|inner| inner.disabled.insert(key, Instant::now()));
             Ok(())
         }
@@ -111,8 +111,8 @@ pub(crate) fn abort_own_transfers(node: &Arc<Node>) {
     }
 }
 
-/// Runs whenever the peer is idle: reports new local replicas as Active, requests transfers for Dead ones, and repeats
-/// pending reports of replicas that missed a write.
+/// Runs on every Raft tick: reports new local replicas as Active, requests transfers for Dead local replicas, and
+/// repeats pending proposals to deactivate replicas that missed a write.
 pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     let me = node.id;
     let (ops, dead) = node.read(|inner| {
@@ -283,7 +283,7 @@ pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Resu
     Ok(())
 }
 
-/// Read from our own replica.
+/// Reads from this peer's own replica.
 pub(crate) fn read_local(node: &Node, what: &ReadRequest) -> Result<ReadReply, ApiError> {
     dummy::check_loaded(node, &what.collection, what.shard_id)?;
     node.shards.read(what)

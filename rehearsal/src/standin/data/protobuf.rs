@@ -1,6 +1,6 @@
 //! The Protocol Buffers wire format. It shares no code with `qdrant-api`, whose messages it checks.
 
-/// A length-delimited field.
+/// Encodes a length-delimited protobuf field.
 pub(crate) fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
     [
         &varint((field << 3) | 2),
@@ -10,18 +10,18 @@ pub(crate) fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// A varint field.
+/// Encodes a varint protobuf field.
 pub(crate) fn number(field: u64, value: u64) -> Vec<u8> {
     [varint(field << 3), varint(value)].concat()
 }
 
-/// The body of a gRPC response with this message.
+/// Frames a message as the body of a gRPC response.
 pub(crate) fn frame(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     [&[0][..], &length.to_be_bytes(), message].concat()
 }
 
-/// An element of a packed list of integers.
+/// Encodes a number as a protobuf varint, without a field tag.
 pub(crate) fn varint(mut number: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {
@@ -32,19 +32,19 @@ pub(crate) fn varint(mut number: u64) -> Vec<u8> {
     bytes
 }
 
-/// The fields of a message.
+/// The decoded fields of a protobuf message, each with its field number.
 #[derive(Debug)]
 pub(crate) struct Fields<'a>(Vec<(u64, Field<'a>)>);
 
 #[derive(Debug)]
 enum Field<'a> {
-    /// A varint, or 64 fixed bits.
+    /// A varint or a fixed 64-bit value.
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 impl<'a> Fields<'a> {
-    /// Decodes a message.
+    /// Decodes a protobuf message; `None` if it is malformed.
     pub(crate) fn of(mut message: &'a [u8]) -> Option<Self> {
         let mut fields = Vec::new();
         while !message.is_empty() {
@@ -63,12 +63,12 @@ impl<'a> Fields<'a> {
         Some(Self(fields))
     }
 
-    /// The number of the first field.
+    /// The field number of the message's first field.
     pub(crate) fn first(&self) -> Option<u64> {
         self.0.first().map(|(field, _)| *field)
     }
 
-    /// A numeric field.
+    /// The value of the numeric field with this field number.
     pub(crate) fn number(&self, wanted: u64) -> Option<u64> {
         self.0.iter().find_map(|(field, value)| match value {
             Field::Number(number) if *field == wanted => Some(*number),
@@ -84,12 +84,12 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// A nested message.
+    /// Decodes the nested message in the field with this number.
     pub(crate) fn nested(&self, field: u64) -> Option<Self> {
         Self::of(self.all(field).next()?)
     }
 
-    /// A string field.
+    /// The value of the string field with this number.
     pub(crate) fn text(&self, field: u64) -> Option<String> {
         String::from_utf8(self.all(field).next()?.to_vec()).ok()
     }

@@ -16,7 +16,7 @@ use crate::standin::node::Node;
 
 const CALL: Duration = Duration::from_secs(3);
 
-/// Number of points in a collection, or in the shards of these keys.
+/// Counts the points in a collection, or only in the shards of the given shard keys.
 pub(crate) async fn count(
     node: &Arc<Node>,
     name: &str,
@@ -29,7 +29,7 @@ pub(crate) async fn count(
     Ok(count)
 }
 
-/// Points in order of their ids, from `offset` on.
+/// Returns up to `limit` points in id order, starting at `offset`.
 pub(crate) async fn scroll(
     node: &Arc<Node>,
     name: &str,
@@ -51,7 +51,7 @@ pub(crate) async fn scroll(
     Ok(found)
 }
 
-/// The points with these ids that exist.
+/// Retrieves points by id, skipping ids that do not exist.
 pub(crate) async fn retrieve(
     node: &Arc<Node>,
     name: &str,
@@ -82,7 +82,7 @@ pub(crate) async fn retrieve(
     Ok(found)
 }
 
-/// The points with these ids that exist, each with its version in the replica that served it.
+/// Retrieves points by id, each with its version in the replica that served it.
 pub(crate) async fn versioned(
     node: &Arc<Node>,
     name: &str,

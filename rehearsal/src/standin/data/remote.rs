@@ -5,16 +5,15 @@ use serde_json::Value;
 
 use super::clocks::Ticks;
 
-/// Id of a point.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum PointId {
     Number(u64),
-    /// A UUID; not checked here.
+    /// A UUID, which the stand-in does not validate.
     Text(String),
 }
 
-/// Points for one replica.
+/// A request to write points to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UpsertRequest {
     pub collection: String,
@@ -26,11 +25,11 @@ pub(crate) struct UpsertRequest {
     /// The writers' clocks that the replica advances to with this write.
     #[serde(default)]
     pub clocks: Ticks,
-    /// Index the receiver must have applied first.
+    /// The Raft index that the receiver must have applied before it accepts the write.
     pub after: u64,
 }
 
-/// What to read of one replica.
+/// A request to read from one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadRequest {
     pub collection: String,
@@ -38,10 +37,10 @@ pub(crate) struct ReadRequest {
     pub select: Select,
 }
 
-/// Which points.
+/// Which points a read request returns.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Select {
-    /// Only how many there are.
+    /// Returns no points, only their count.
     Count,
     /// Up to this many points, starting at this id.
     Range(Option<PointId>, usize),
@@ -49,21 +48,20 @@ pub(crate) enum Select {
     Ids(Vec<PointId>),
 }
 
-/// Answer to a read.
+/// A replica's response to a [`ReadRequest`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ReadReply {
-    /// Points in the replica.
+    /// The total number of points in the replica.
     pub count: usize,
-    /// The selected ones, by id.
+    /// The points that the request selected.
     pub points: Vec<Value>,
-    /// The number of the operation that last changed each, in this replica.
+    /// For each returned point, the number of the operation that last changed it in this replica.
     #[serde(default)]
     pub versions: Vec<u64>,
 }
 
-/// Commit index of a peer.
+/// A peer's response with its Raft commit index.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct CommitReply {
-    /// The index.
     pub commit: u64,
 }

@@ -12,16 +12,16 @@ use crate::standin::error::ApiError;
 
 /// The file with the points. A real segment is a directory of binary files.
 const POINTS: &str = "segments/00000000-0000-4000-8000-000000000000/files/points.jsonl";
-/// The other files of every segment; the segment state comes last.
+/// The other files that every segment has. The segment state is archived last.
 const FORMAT: &str = "segments/00000000-0000-4000-8000-000000000000/files/version.info";
 const STATE: &str = "segments/00000000-0000-4000-8000-000000000000/files/segment.json";
-/// Present only in partial snapshots. Files with version 0 are always included in those.
+/// The segment manifest, present only in partial snapshots, which always include files with version 0.
 const MANIFEST: &str = "segments/00000000-0000-4000-8000-000000000000/files/segment_manifest.json";
 const VERSIONS: &[u8] =
     br#"{"segment_id":"00000000-0000-4000-8000-000000000000","segment_version":0,
     "file_versions":{"points.jsonl":null}}"#;
 
-/// Builds the complete archive of a replica with these points.
+/// Builds the shard snapshot (a tar archive) of a replica with these points.
 ///
 /// # Errors
 /// An error of the tar writer; none is expected when it writes to memory.
@@ -58,7 +58,7 @@ pub(crate) fn archive(points: &[Value], replica: &Value, partial: bool) -> io::R
     builder.into_inner()
 }
 
-/// The points of an archive.
+/// Extracts the points from a shard snapshot.
 ///
 /// # Errors
 /// When the archive is invalid. As in Qdrant, truncation is detected only if a required file is missing.

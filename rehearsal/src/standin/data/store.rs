@@ -16,7 +16,7 @@ use crate::standin::error::ApiError;
 #[derive(Debug)]
 struct Shard {
     points: BTreeMap<PointId, Entry>,
-    /// Operations so far.
+    /// The number of write operations applied since the replica was opened.
     version: u64,
     file: File,
     clocks: Clocks,
@@ -25,7 +25,7 @@ struct Shard {
 #[derive(Debug)]
 struct Entry {
     text: Box<str>,
-    /// The operation that last changed it.
+    /// The number of the write operation that last changed the point.
     version: u64,
     /// A tombstone, so that a running transfer cannot resurrect the point.
     deleted: bool,
@@ -45,7 +45,7 @@ pub(crate) fn id_of(point: &Value) -> Result<PointId, ApiError> {
         .map_err(|_| ApiError::bad_request("Format error in JSON body: a point needs an id"))
 }
 
-/// The record that deletes a point.
+/// Builds the tombstone record that deletes a point.
 pub(crate) fn deletion(id: &PointId) -> Value {
     json!({"id": id, "deleted": true})
 }
@@ -55,7 +55,7 @@ fn deletes(point: &Value) -> bool {
 }
 
 impl Shards {
-    /// Creates the store without opening any replica.
+    /// Creates an empty set of local replicas under `root`; nothing is loaded yet.
     pub(crate) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
@@ -116,12 +116,12 @@ impl Shards {
         self.open(collection, shard_id)
     }
 
-    /// Make the directory of a collection.
+    /// Creates the directory of a collection.
     pub(crate) fn make_folder(&self, collection: &str) -> io::Result<()> {
         fs::create_dir_all(Disk::collection_path(&self.root, collection))
     }
 
-    /// Delete the directory of a collection.
+    /// Deletes the directory of a collection, if it exists.
     pub(crate) fn remove_folder(&self, collection: &str) -> io::Result<()> {
         match fs::remove_dir_all(Disk::collection_path(&self.root, collection)) {
             Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
@@ -129,7 +129,7 @@ impl Shards {
         }
     }
 
-    /// Delete a replica.
+    /// Closes a local replica and deletes its files.
     pub(crate) fn remove(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         self.lock().remove(&(collection.to_owned(), shard_id));
         match fs::remove_dir_all(Disk::shard_path(&self.root, collection, shard_id)) {
@@ -138,7 +138,7 @@ impl Shards {
         }
     }
 
-    /// The newest write of each writer that a replica has seen.
+    /// The latest clock tick that a local replica has seen from each writing peer.
     pub(crate) fn clocks(&self, collection: &str, shard_id: u32) -> Result<Ticks, ApiError> {
         let open = self.lock();
         let shard = open.get(&(collection.to_owned(), shard_id));

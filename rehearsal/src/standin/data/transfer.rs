@@ -20,7 +20,7 @@ const TRIES: u64 = 3;
 const BATCH: usize = 1000;
 const CALL: Duration = Duration::from_secs(15);
 
-/// Whether the transfer is still listed.
+/// Whether the transfer is still in the collection's list of running transfers.
 fn is_running(node: &Node, collection: &str, transfer: &Transfer) -> bool {
     node.read(|inner| {
         let collection = inner.model.collections.get(collection);
@@ -100,7 +100,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
     Ok(())
 }
 
-/// Waits until every listed peer has caught up with this one, or `limit` expires.
+/// Waits until every other peer has applied the Raft log as far as this peer has, or `limit` expires.
 pub(crate) async fn sync_peers(node: &Arc<Node>, limit: Duration) {
     let until = Instant::now() + limit;
     let (at, peers) = node.read(|inner| (inner.raft.applied, inner.model.peers.clone()));

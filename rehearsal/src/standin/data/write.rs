@@ -24,7 +24,7 @@ use crate::standin::raft::message::Payload;
 const CALL: Duration = Duration::from_secs(5);
 const DEACTIVATION: Duration = Duration::from_secs(30);
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// How long a write waits for this peer to catch up with the Raft log after a replica has fenced it.
+/// How long a write waits for this peer to catch up with the Raft log after a replica's write fence rejected it.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// The shard among `shards` that a point belongs to.
@@ -33,14 +33,14 @@ pub(crate) fn shard_of(id: &PointId, shards: &[u32]) -> u32 {
         PointId::Number(n) => n.to_string(),
         PointId::Text(t) => t.clone(),
     };
-    // FNV-1a: the same on every peer and in every build.
+    // FNV-1a, because the hash must be the same on every peer and in every build.
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, step);
     let at = hash % shards.len().max(1) as u64;
     shards.get(at as usize).copied().unwrap_or(0)
 }
 
-/// Write points to a collection, once for each key that is named.
+/// Writes points to a collection, once for each of the given shard keys.
 pub(crate) async fn upsert(
     node: &Arc<Node>,
     name: &str,
@@ -220,7 +220,7 @@ async fn send_once(
         };
         return Err(why.unwrap_or_else(none));
     }
-    // Replicas that failed are only deactivated by a write that is accepted (upstream
+    // A replica that failed is deactivated only if the write as a whole is accepted (upstream
     // replica_set/update.rs:541-659).
     let reached = results.iter().filter(|(_, _, result)| result.is_ok());
     if reached.count() < least

@@ -42,7 +42,7 @@ impl Raft {
         idle.then(|| self.conf.learners.iter().find(caught_up).copied())?
     }
 
-    /// Whether the log already records this peer as a voter (the first peer adds itself once).
+    /// Whether the Raft log already records this peer as a voter. The peer that bootstraps adds itself once.
     pub(crate) fn has_origin(&self) -> bool {
         let own = |e: &Entry| matches!(&e.payload, Payload::Conf(ConfChange::AddVoter { id, .. }) if *id == self.id);
         self.log.iter().any(own)
@@ -53,7 +53,7 @@ impl Raft {
         self.leader = self.id;
         self.heartbeat_elapsed = 0;
         let last = self.last_index();
-        // Whatever is uncommitted may hold a configuration change (raft-rs raft.rs:1258-1263).
+        // Any uncommitted entry may be a configuration change (raft-rs raft.rs:1258-1263).
         self.pending_conf = last;
         self.progress.clear();
         for id in self.conf.voters.iter().chain(&self.conf.learners) {
@@ -103,8 +103,8 @@ impl Raft {
             .copied()
             .collect();
         self.progress.retain(|id, _| members.contains(id));
-        // A member that is listed again keeps its progress: an id that comes back with an empty
-        // disk never catches up (raft-rs tracker/progress.rs:166-176).
+        // A member that is added again keeps its recorded progress, so a peer id that returns with an empty disk never
+        // catches up (raft-rs tracker/progress.rs:166-176).
         for id in &members {
             self.progress.entry(*id).or_insert(Progress::probing(last));
         }
@@ -134,7 +134,7 @@ impl Raft {
             }
             return;
         }
-        // A paused peer may have missed the commit index.
+        // A peer to which appends were paused may have missed the latest commit index.
         let was_paused = progress.is_paused();
         if !progress.accepted(index) {
             return;

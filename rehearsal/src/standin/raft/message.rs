@@ -7,35 +7,35 @@ use crate::standin::model::Op;
 /// A change of the Raft configuration; only one may be unapplied at a time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ConfChange {
-    /// A peer joins without a vote. On a voter this is a demotion, as in raft-rs.
+    /// A peer joins as a learner. Applied to a voter, this demotes it, as in raft-rs.
     AddLearner {
         /// Peer id.
         id: u64,
-        /// Its p2p address.
+        /// The new peer's p2p address.
         uri: String,
     },
     /// A learner is promoted, or the first peer records itself and its address in the log.
     AddVoter {
         /// Peer id.
         id: u64,
-        /// Its p2p address when it may be unknown.
+        /// The peer's p2p address; given only when the first peer records itself.
         uri: Option<String>,
     },
-    /// A peer leaves.
+    /// A peer is removed from the cluster.
     Remove {
         /// Peer id.
         id: u64,
     },
 }
 
-/// Content of a log entry.
+/// The content of a Raft log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Payload {
-    /// First entry of a term, or what is left of a refused configuration change.
+    /// The first entry of a term, or the placeholder for a rejected configuration change.
     Empty,
-    /// Membership.
+    /// A membership change.
     Conf(ConfChange),
-    /// Any other operation.
+    /// An operation on collections or cluster metadata.
     Op(Op),
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum Payload {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub index: u64,
-    /// Term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: u64,
     pub payload: Payload,
 }
@@ -52,34 +52,33 @@ pub(crate) struct Entry {
 /// that reuses an address receives messages meant for its previous owner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Message {
-    /// Sender.
+    /// The sender's peer id.
     pub from: u64,
     /// Term of the sender.
     pub term: u64,
     pub body: Body,
 }
 
-/// The kinds of message.
+/// The kinds of Raft message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// Entries after `prev_index`, and how far the log is committed.
+    /// The leader sends the log entries after `prev_index`, and its commit index.
     Append {
-        /// Index before the first entry.
+        /// The index of the log entry that precedes `entries`.
         prev_index: u64,
-        /// Term of that entry.
+        /// The term of the entry at `prev_index`.
         prev_term: u64,
-        /// The entries.
         entries: Vec<Entry>,
         /// Commit index of the leader.
         commit: u64,
     },
-    /// Answer to `Append`: the last index now held, or the refused `prev_index`.
+    /// The response to `Append`: the last index that the follower now has, or the rejected `prev_index`.
     AppendReply {
-        /// True when `prev_index` did not match.
+        /// True if the follower's log does not match at `prev_index`.
         reject: bool,
-        /// Acknowledged or refused index.
+        /// The log index that the follower acknowledges or rejects.
         index: u64,
-        /// Last index of the refusing log.
+        /// On rejection, the highest index at which the follower's log may still match.
         hint: u64,
     },
     /// The leader's heartbeat.
@@ -87,16 +86,14 @@ pub(crate) enum Body {
         /// The index up to which the receiver may commit.
         commit: u64,
     },
-    /// Answer to `Heartbeat`.
     HeartbeatReply,
     /// Request for a vote.
     Vote {
-        /// Last index of the candidate.
+        /// The index of the candidate's last log entry.
         last_index: u64,
-        /// Term of that entry.
+        /// The term of the candidate's last log entry.
         last_term: u64,
     },
-    /// Answer to `Vote`.
     VoteReply { granted: bool },
     /// A proposal that a follower forwards to its leader.
     Propose { payload: Payload },

@@ -21,13 +21,11 @@ const ELECTION_TICKS: std::ops::Range<u64> = 20..40;
 const HEARTBEAT_TICKS: u64 = 2;
 const MAX_ENTRIES: usize = 256;
 
-/// Role of a peer in its term.
+/// A peer's Raft role in the current term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Role {
     Follower,
-    /// Is requesting votes.
     Candidate,
-    /// Considers itself the leader.
     Leader,
 }
 
@@ -42,7 +40,7 @@ pub(crate) struct Conf {
 #[derive(Debug)]
 pub(crate) struct Raft {
     id: u64,
-    /// Current term; 0 in a peer that never heard of a leader.
+    /// The current term; 0 until the peer first campaigns or receives a Raft message.
     pub term: u64,
     /// The peer voted for in this term, or 0.
     pub vote: u64,
@@ -53,7 +51,7 @@ pub(crate) struct Raft {
     pub role: Role,
     /// Current leader, or 0 if unknown.
     pub leader: u64,
-    /// Configuration as applied.
+    /// The voters and learners as of the last applied entry.
     pub conf: Conf,
     log: Vec<Entry>,
     progress: BTreeMap<u64, Progress>,
@@ -64,7 +62,7 @@ pub(crate) struct Raft {
     heartbeat_elapsed: u64,
     out: Vec<(u64, Message)>,
     unsaved: Option<u64>,
-    /// Set where raft-rs would panic: on a message that contradicts the committed log.
+    /// The panic message, set in cases where raft-rs would panic: on a message that contradicts the committed log.
     pub panic: Option<String>,
 }
 
@@ -103,7 +101,6 @@ impl Raft {
         raft
     }
 
-    /// The whole log.
     pub(crate) fn log(&self) -> &[Entry] {
         &self.log
     }
@@ -126,12 +123,12 @@ impl Raft {
         (self.applied < self.commit).then(|| self.log.get(self.applied as usize).cloned())?
     }
 
-    /// Messages to send once `take_unsaved` was written to disk: receiver and message.
+    /// Takes the outgoing messages with their recipients. Send them only after the log has been saved to disk.
     pub(crate) fn take_messages(&mut self) -> Vec<(u64, Message)> {
         std::mem::take(&mut self.out)
     }
 
-    /// First index whose entries differ from the disk, if any.
+    /// Takes the index of the first log entry that has not been saved to disk, if any.
     pub(crate) fn take_unsaved(&mut self) -> Option<u64> {
         self.unsaved.take()
     }
@@ -141,7 +138,7 @@ impl Raft {
         self.conf.voters.contains(&self.id)
     }
 
-    /// One tick of 100 ms has passed.
+    /// Advances time by one tick, which may trigger a heartbeat or an election.
     pub(crate) fn tick(&mut self) {
         if self.role == Role::Leader {
             self.heartbeat_elapsed += 1;
@@ -180,7 +177,7 @@ impl Raft {
         self.count_votes();
     }
 
-    /// Handle a message from another peer. Messages of an older term are ignored, as raft-rs does
+    /// Handles a message from another peer. Messages of an older term are ignored, as raft-rs does
     /// without check-quorum and pre-vote.
     pub(crate) fn step(&mut self, message: Message) {
         let Message { from, term, body } = message;

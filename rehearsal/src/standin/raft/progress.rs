@@ -6,9 +6,9 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
-    /// The end of the common log is unknown; one append may be sent.
+    /// The leader does not know how far the peer's log matches its own, and may send one append to find out.
     Probe,
-    /// That append was sent.
+    /// A probing append was sent, and the leader is waiting for a reply.
     Paused,
     /// Entries are sent without waiting for replies.
     Replicate,
@@ -36,7 +36,7 @@ impl Progress {
         self.flow == Flow::Paused
     }
 
-    /// Entries up to `last` were sent.
+    /// Records that the log entries up to `last` were sent to the peer.
     pub(super) fn sent(&mut self, last: u64) {
         match self.flow {
             Flow::Replicate => self.next = last + 1,
@@ -50,7 +50,7 @@ impl Progress {
         }
     }
 
-    /// The peer has the log up to `index`. False for a stale reply.
+    /// Records that the peer has the log up to `index`. Returns false for a stale reply.
     pub(super) fn accepted(&mut self, index: u64) -> bool {
         if index <= self.matched {
             return false;
@@ -64,7 +64,7 @@ impl Progress {
         true
     }
 
-    /// The peer does not have the entry at `index`, and none after `hint`. False for a stale reply.
+    /// Records that the peer lacks the entry at `index` and has none after `hint`. Returns false for a stale reply.
     pub(super) fn rejected(&mut self, index: u64, hint: u64) -> bool {
         self.next = match self.flow {
             Flow::Replicate if index > self.matched => self.matched + 1,

@@ -22,7 +22,7 @@ pub(super) async fn list(State(api): State<Api>) -> Response {
     timed(async { Ok(shown(&api, |_| true)) }).await
 }
 
-/// Does not check that the collection exists, and does not resolve `name` as an alias.
+/// Lists a collection's aliases. Does not check that the collection exists, or resolve `name` as an alias.
 pub(super) async fn of(State(api): State<Api>, Path(name): Path<String>) -> Response {
     timed(async { Ok(shown(&api, |collection| collection == name)) }).await
 }
@@ -39,7 +39,7 @@ fn shown(api: &Api, wanted: impl Fn(&str) -> bool) -> Value {
     json!({"aliases": aliases})
 }
 
-/// Waits for all peers if the change introduces a new name (upstream dispatcher.rs).
+/// Applies alias changes, and waits for all peers if a new alias name was introduced (upstream dispatcher.rs).
 pub(super) async fn change(
     State(api): State<Api>,
     Query(timeout): Query<Timeout>,

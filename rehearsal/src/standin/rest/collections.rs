@@ -64,7 +64,7 @@ pub(super) struct Details {
     details_level: u8,
 }
 
-/// Reports local state only, without contacting other peers.
+/// Serves `GET /telemetry` from local state only, without contacting other peers.
 pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Details>) -> Response {
     timed(async {
         let described = api.node.read(|inner| {
@@ -207,8 +207,8 @@ pub(super) async fn create(
     .await
 }
 
-/// Places replicas on the peers with the fewest of this collection, breaking ties at random. Zones and peer liveness
-/// are ignored (upstream shard_distribution.rs:76-102).
+/// Places replicas on the peers with the fewest replicas of this collection, breaking ties at random. Zones and peer
+/// liveness are ignored (upstream shard_distribution.rs:76-102).
 fn distribute(peers: &[u64], shards: u64, factor: u64) -> BTreeMap<u32, Vec<u64>> {
     let mut load: Vec<(u64, u32, u64)> = peers.iter().map(|id| (0, rand::random(), *id)).collect();
     let mut distribution = BTreeMap::new();

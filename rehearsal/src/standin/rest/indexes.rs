@@ -17,7 +17,7 @@ use crate::standin::model::{Collection, Op};
 use crate::standin::node::Node;
 use crate::standin::raft::message::Payload;
 
-/// `?wait=`.
+/// The `?wait=` query parameter.
 #[derive(Debug, Deserialize)]
 pub(super) struct Wait {
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! `/collections/{name}/shards`: the keys of a collection with custom sharding.
+//! `/collections/{name}/shards`: the shard keys of a collection with custom sharding.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -35,7 +35,7 @@ struct Delete {
     shard_key: ShardKey,
 }
 
-/// Returns null if the collection does not use custom sharding.
+/// Lists the shard keys. The result has no `shard_keys` field if the collection does not use custom sharding.
 pub(super) async fn list(State(api): State<Api>, Path(name): Path<String>) -> Response {
     let name = api.real(name);
     timed(async {
@@ -52,8 +52,8 @@ pub(super) async fn list(State(api): State<Api>, Path(name): Path<String>) -> Re
     .await
 }
 
-/// Waits until every replica is Active. If one is on a dead peer, the request fails even though the key was created
-/// (upstream dispatcher.rs, `wait_for_shard_key_activation`).
+/// Creates a shard key and waits until all its replicas are Active. If a replica is on a dead peer, the request fails
+/// even though the key was created (upstream dispatcher.rs, `wait_for_shard_key_activation`).
 pub(super) async fn create(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -99,7 +99,7 @@ fn plan(model: &Model, name: &str, request: Create) -> Result<Op, ApiError> {
     let param = |name: &str| collection.params.get(name).and_then(Value::as_u64);
     let given = |number: Option<NonZeroU32>| number.map(|number| u64::from(number.get()));
     let shards = given(request.shards_number).or_else(|| param("shard_number"));
-    // A key with an explicit initial state gets one replica, which is filled before it is replicated.
+    // A shard key with an explicit initial state defaults to one replica, which is filled before it is replicated.
     let factor = match request.initial_state {
         Some(_) => Some(1),
         None => param("replication_factor"),
@@ -179,7 +179,7 @@ pub(super) async fn delete(
     .await
 }
 
-/// Qdrant returns the same error message for deleting a key as for creating one.
+/// Fails unless the collection uses custom sharding. Qdrant's message is the same for creating and deleting a key.
 fn custom<'a>(model: &'a Model, name: &str) -> Result<&'a Collection, ApiError> {
     let collection = model.collection(name)?;
     match collection.is_custom() {

@@ -1,4 +1,4 @@
-//! The REST API: the routes that an entrypoint relies on, in Qdrant's envelope.
+//! The stand-in's REST API: the routes that the entrypoint relies on, with Qdrant's response format.
 
 mod aliases;
 mod cluster;

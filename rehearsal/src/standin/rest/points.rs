@@ -123,7 +123,7 @@ pub(super) async fn count(
     .await
 }
 
-/// Counts the local replica, whatever its state (upstream local_shard_api.rs:158).
+/// Counts the points in the local replica, whatever its state (upstream local_shard_api.rs:158).
 pub(super) async fn count_local(
     State(api): State<Api>,
     Path((collection, shard_id)): Path<(String, u32)>,

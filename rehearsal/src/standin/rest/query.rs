@@ -14,7 +14,7 @@ use crate::standin::data::remote::PointId;
 use crate::standin::error::ApiError;
 use crate::standin::keys::Selector;
 
-/// The request body.
+/// The body of a `points/query` request.
 #[derive(Debug, Deserialize)]
 struct Query {
     query: Vec<f64>,

@@ -11,7 +11,7 @@ use crate::standin::error::ApiError;
 use crate::standin::model::{Model, Op, Transfer, no_transfer};
 use crate::standin::raft::message::Payload;
 
-/// The request: exactly one of these keys.
+/// The body of `POST /collections/{name}/cluster`, which contains exactly one of these operations.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Change {

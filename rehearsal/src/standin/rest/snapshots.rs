@@ -25,10 +25,10 @@ use crate::standin::raft::message::Payload;
 
 /// Timeout for downloading a snapshot.
 const DOWNLOAD: Duration = Duration::from_secs(600);
-/// Chunks per stream; more than one, so that a stream can be interrupted midway.
+/// Chunks per snapshot stream; more than one, so that a stream can be interrupted midway.
 const PIECES: usize = 16;
 
-/// `PUT …/snapshots/recover`.
+/// The body of `PUT …/snapshots/recover`.
 #[derive(Debug, Deserialize)]
 pub(super) struct Recover {
     location: String,
@@ -37,7 +37,7 @@ pub(super) struct Recover {
     api_key: Option<String>,
 }
 
-/// Which data wins when other replicas are also Active.
+/// Whether the snapshot's data or that of other Active replicas wins after a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {
@@ -55,7 +55,7 @@ pub(super) async fn stream(
     let name = api.real(name);
     let archive = match archive(&api, &name, shard_id, !known.is_empty()) {
         Ok(archive) => archive,
-        // Plain text, unlike every other error response.
+        // Qdrant returns this error as plain text, unlike every other error response.
         Err(why) => {
             let status = StatusCode::from_u16(why.status);
             let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -130,8 +130,8 @@ pub(super) async fn recover(
     .await
 }
 
-/// Telemetry counts the recovery from the start of its download (upstream snapshots/recover.rs). The
-/// stand-in has no format for collection snapshots, so every file is invalid.
+/// Downloads a collection snapshot and then rejects it, because the stand-in has no format for those. Telemetry counts
+/// the recovery from the start of the download (upstream snapshots/recover.rs).
 pub(super) async fn recover_collection(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -201,7 +201,7 @@ fn verify(bytes: &[u8], checksum: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// Proposes the resulting replica states without waiting for them.
+/// Proposes the replica states that result from a snapshot recovery, without waiting for them to be applied.
 fn announce(api: &Api, name: &str, shard_id: u32, priority: Priority) {
     let me = api.node.id;
     let set = |peer: u64, state: ReplicaState| {

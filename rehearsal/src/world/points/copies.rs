@@ -50,7 +50,7 @@ pub(super) async fn wrong(world: &World, shared: &Shared) -> Result<Difference, 
     }))
 }
 
-/// Polls the replicas until the condition holds, or returns its last objection on timeout.
+/// Polls the replicas until `condition` reports no problem. On timeout, returns the last problem that it reported.
 async fn until<C>(
     world: &World,
     shared: &Shared,
@@ -109,8 +109,8 @@ async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards> {
     Ok(shards)
 }
 
-/// The worst difference for each point across all replicas. A point belongs to a shard if any replica of that shard has
-/// it.
+/// Compares every replica with the acknowledged writes, and reports each point that is wrong on any replica. A point
+/// belongs to a shard if any replica of that shard has it.
 fn judge(ledger: &Ledger, shards: &Shards) -> Difference {
     let mut everywhere = Content::new();
     let mut difference = Difference::default();

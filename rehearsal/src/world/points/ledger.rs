@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Every nth write overwrites an existing point with its next version.
 const OVERWRITE: u64 = 8;
-/// Replaces [`OVERWRITE`] when [`Ledger::turnover`] is set.
+/// Every nth write overwrites an existing point when [`Ledger::turnover`] is set.
 const TURNOVER: u64 = 2;
 
-/// One write: a point in one version.
+/// A write of one version of one point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Write {
     pub id: u64,
-    /// Its version, from 1.
+    /// The point's version, counting from 1.
     pub version: u64,
 }
 
 impl Write {
-    /// Whether this write is a delete: every third write to every second point is.
+    /// Whether this write is a delete, as every third write to a point with an even id is.
     pub(crate) fn deletes(self) -> bool {
         self.id.is_multiple_of(2) && self.version.is_multiple_of(3)
     }
@@ -30,13 +30,13 @@ impl Write {
 /// How a point differs from what was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wrong {
-    /// It is missing.
+    /// The point is missing.
     Lost,
-    /// It has an outdated version.
+    /// The point has an outdated version.
     Stale,
-    /// It was deleted but still exists.
+    /// The point was deleted but still exists.
     Resurrected,
-    /// It has a version that was never written.
+    /// The point has a version that was never written.
     Foreign,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// The next write: mostly a new point, with the next id.
+    /// Chooses and records the next write: usually a new point with the next id, sometimes an overwrite.
     pub(crate) fn begin(&mut self) -> Write {
         self.begun += 1;
         let every = if self.turnover { TURNOVER } else { OVERWRITE };
@@ -80,7 +80,7 @@ impl Ledger {
         match (at_once, self.turnover && next.deletes()) {
             (false, _) => {}
             (true, false) => self.settled.push_back(write.id),
-            // Otherwise it would not be rewritten until all other points had been.
+            // The point's next write is a delete. Queue it first, or it would wait until all others were overwritten.
             (true, true) => self.settled.push_front(write.id),
         }
     }
@@ -108,15 +108,15 @@ impl Ledger {
         self.acknowledged.clone()
     }
 
-    /// Rolls the expectations back to `then` after a total loss. Later writes may or may not exist, and their points
-    /// are never overwritten.
+    /// After a total loss, expects only the acknowledged versions in `then`. Later writes may or may not exist, and no
+    /// existing point is overwritten again.
     pub(crate) fn fall_back(&mut self, then: BTreeMap<u64, u64>) {
         self.acknowledged = then;
         self.settled.clear();
     }
 
-    /// The ledger for a copy of the collection taken when `then` was acknowledged. Later writes may or may not exist in
-    /// it.
+    /// The ledger for a copy of the collection that has at least the acknowledged versions in `then`. Later writes may
+    /// or may not exist in the copy.
     pub(crate) fn copied(&self, then: BTreeMap<u64, u64>) -> Self {
         Self {
             sent: self.sent.clone(),
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!(ledger.judge(id, Some(2)), Some(Wrong::Resurrected));
         // A reserved point exists and is never overwritten, so a test may upsert it again.
         assert!(ledger.reserve().is_some_and(|write| !write.deletes()));
-        // While it is being recreated, both outcomes are valid.
+        // While the deleted point is being recreated, it may be either absent or at its new version.
         ledger.sent.insert(id, 4);
         assert_eq!(
             (ledger.judge(id, None), ledger.judge(id, Some(4))),

@@ -55,7 +55,7 @@ pub(crate) const TURNOVER: Load = Load {
     ..LIGHT
 };
 
-/// Five hundred points a second.
+/// A workload that writes five hundred points a second.
 pub(crate) const HEAVY: Load = Load {
     first: 2_000,
     rate: 100,
@@ -86,11 +86,11 @@ pub(crate) struct Tally {
     pub failed_reads: u64,
     /// Reads that missed a write acknowledged before they began.
     pub stale_reads: u64,
-    /// The first error messages.
+    /// The messages of the first failed or stale reads.
     pub complaints: Vec<String>,
 }
 
-/// Running writers and a reader of one collection; they end when this is dropped.
+/// The background writers and the reader of one collection, which stop when this value is dropped.
 pub(crate) struct Points {
     shared: Arc<Shared>,
     load: Load,
@@ -140,7 +140,8 @@ impl Points {
         lock(&self.shared.ledger).acknowledged()
     }
 
-    /// Tracks a read-only copy of these points in another collection, taken after `then` was acknowledged.
+    /// Starts reading a copy of these points in another collection. The copy must have at least the acknowledged
+    /// versions in `then`.
     pub(crate) fn copied(
         &self,
         world: &World,
@@ -182,12 +183,12 @@ impl Points {
         Ok(())
     }
 
-    /// Rolls the expectations back to `then` after a total loss. The writers must be halted.
+    /// After a total loss, expects only the acknowledged versions in `then`. The writers must be halted.
     pub(crate) fn fall_back(&self, then: BTreeMap<u64, u64>) {
         lock(&self.shared.ledger).fall_back(then);
     }
 
-    /// Starts the writers (again).
+    /// Starts the writers, or restarts them after [`Self::halt`].
     pub(crate) fn resume(&mut self) {
         self.stop = CancellationToken::new();
         let load = self.load;
@@ -356,8 +357,8 @@ impl Points {
         self.shared.gap()
     }
 
-    /// Halts the writers, compares every replica with the acknowledged writes, and resumes them. Points found to be
-    /// wrong are excluded from later checks.
+    /// Halts the writers, compares every replica with the acknowledged writes, and resumes the writers. Points found to
+    /// be wrong are excluded from later checks.
     ///
     /// # Errors
     /// When a write is never acknowledged or a replica cannot be read.

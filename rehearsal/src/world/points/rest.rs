@@ -9,10 +9,10 @@ use super::ledger::Write;
 use crate::ecs::task::Task;
 use crate::verdict::repaired::Wanted;
 
-/// Longer than an election. A write that times out is retried on another task.
+/// The request timeout, which is longer than a Raft election. A write that times out is retried on another task.
 const LIMIT: Duration = Duration::from_secs(10);
-/// Below Qdrant's five-second keep-alive (`service.http_keep_alive_timeout_sec`), so that it never closes a connection
-/// while a request is in flight.
+/// How long idle connections are pooled: less than Qdrant's five-second `service.http_keep_alive_timeout_sec`, so that
+/// Qdrant never closes a connection while a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 /// Points per scroll page.
 const PAGE: usize = 1000;
@@ -149,7 +149,7 @@ impl Rest {
         self.send(task, request).await.map(drop)
     }
 
-    /// Writes or deletes points and waits until that is applied.
+    /// Writes or deletes points and waits until Qdrant has applied the changes.
     ///
     /// # Errors
     /// [`RestError`]; the write may still have been applied.
@@ -218,7 +218,7 @@ impl Rest {
             .transpose()
     }
 
-    /// Every point with its version, page by page.
+    /// Scrolls through all points and returns each point's version by id.
     ///
     /// # Errors
     /// [`RestError`].

@@ -26,7 +26,7 @@ const READ: Duration = Duration::from_millis(50);
 /// Maximum number of error messages kept.
 const KEPT: usize = 20;
 
-/// What writers and reader share.
+/// The state that a workload's writers and reader share.
 pub(super) struct Shared {
     pub(super) target: Target,
     pub(super) ledger: Mutex<Ledger>,
@@ -185,7 +185,7 @@ fn chain(error: RestError) -> anyhow::Error {
     error.into()
 }
 
-/// A load balancer routes to a resumed target only after it has been healthy for a while.
+/// Whether a load balancer would route to the task. After a pause, the task must first have been running for a while.
 fn usable(task: &Task) -> bool {
     let awake = task.awake_for().is_none_or(|time| time >= timing::PROVEN);
     task.running() && !task.paused() && awake
@@ -193,7 +193,7 @@ fn usable(task: &Task) -> bool {
 
 /// Writes until cancelled, and finishes the write in progress.
 pub(super) async fn writer(shared: Arc<Shared>, stop: CancellationToken, load: Load) {
-    // Each writer takes its share of the rate.
+    // Divide the total request rate evenly among the writers.
     let mut tick = tokio::time::interval(Duration::from_secs(1) / load.rate * load.writers);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !stop.is_cancelled() {
@@ -206,7 +206,7 @@ pub(super) async fn writer(shared: Arc<Shared>, stop: CancellationToken, load: L
     }
 }
 
-/// Reads until aborted.
+/// Reads random acknowledged points until its Tokio task is aborted.
 pub(super) async fn reader(shared: Arc<Shared>) {
     let mut tick = tokio::time::interval(READ);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
