@@ -392,6 +392,6 @@ pub fn may_drop_own_copy(
 ) -> Result<(), Refused> {
     match active_at.is_disjoint(settled) {
         false => Ok(()),
-        true => refuse("no settled member holds another Active replica"),
+        true => refuse("no up-to-date member holds another Active replica"),
     }
 }

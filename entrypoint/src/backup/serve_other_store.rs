@@ -38,7 +38,7 @@ fn parse(path: &str) -> Option<(Token, BackupId, String)> {
 /// Serves the shard file at `path` from another cluster's store. `qdrant` connects to the local Qdrant.
 pub(crate) async fn serve(sources: &RestoreSources, qdrant: &Client, path: &str) -> Response {
     let Some((job, backup, file)) = parse(path) else {
-        let why = "This is not the path of a shard file of a restore\n";
+        let why = "This path does not name a shard file of a running restore\n";
         return (StatusCode::NOT_FOUND, why).into_response();
     };
     match store_of_job(sources, qdrant, &job, backup).await {

@@ -192,7 +192,8 @@ async fn search(node: &Client, name: &str) -> Result<()> {
     match found.first().map(|point| &point.id) {
         Some(PointId::Num(POINTS)) => Ok(()),
         first => Err(anyhow!(
-            "the search returned {first:?} as the nearest point, expected {POINTS}"
+            "the search returned {} as the nearest point, expected {POINTS}",
+            json!(first)
         )),
     }
 }

@@ -54,7 +54,10 @@ pub(crate) struct Transfer {
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
 pub(crate) enum Op {
     /// Set a cluster metadata key, or remove it if the value is null.
-    SetMetadata { key: String, value: Value },
+    SetMetadata {
+        key: String,
+        value: Value,
+    },
     /// Create a collection whose replica placement the proposer has already chosen.
     CreateCollection {
         name: String,
@@ -73,9 +76,13 @@ pub(crate) enum Op {
         #[serde(default)]
         limits: Value,
     },
-    DeleteCollection { name: String },
+    DeleteCollection {
+        name: String,
+    },
     /// Apply alias changes in order.
-    ChangeAliases { changes: Vec<AliasChange> },
+    ChangeAliases {
+        changes: Vec<AliasChange>,
+    },
     /// Create or replace a payload index.
     CreateIndex {
         collection: String,
@@ -83,7 +90,10 @@ pub(crate) enum Op {
         schema: Value,
     },
     /// Delete a payload index.
-    DropIndex { collection: String, field: String },
+    DropIndex {
+        collection: String,
+        field: String,
+    },
     /// Create a shard key's shards on these peers. Without a `state`, their replicas start as Initializing.
     CreateShardKey {
         collection: String,
@@ -92,7 +102,10 @@ pub(crate) enum Op {
         state: Option<ReplicaState>,
     },
     /// Delete a shard key with all of its shards.
-    DropShardKey { collection: String, key: ShardKey },
+    DropShardKey {
+        collection: String,
+        key: ShardKey,
+    },
     /// Set the state of a replica. If `from` is given, the replica must currently be in that state.
     SetReplica {
         collection: String,

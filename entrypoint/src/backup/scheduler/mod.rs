@@ -283,7 +283,7 @@ impl BackupScheduler {
             .map(|error| error.to_string())
             .or_else(|| {
                 long_unread.map(|why| {
-                    format!("no backups run while a backup in the store is unreadable: {why}")
+                    format!("new backups are blocked while an existing backup is unreadable: {why}")
                 })
             })
             .or_else(|| state.left_out.clone())

@@ -181,7 +181,10 @@ async fn a_backup_that_is_pruned_meanwhile_is_reported() {
     let (code, body) = staging.get(&shard_path(&job)).await;
     let line = String::from_utf8(body.unwrap()).unwrap();
     assert_eq!(code, 404);
-    assert!(line.contains(&format!("{SET} was deleted there")), "{line}");
+    assert!(
+        line.contains(&format!("{SET} was deleted from that store")),
+        "{line}"
+    );
 }
 
 #[tokio::test]

@@ -387,7 +387,9 @@ fn file_of<'a>(
         let file = collection.files.iter().find(|file| file.shard == *shard)?;
         Some((collection, file))
     });
-    found.with_context(|| format!("backup {backup} has no file of shard {shard} of {index}"))
+    found.with_context(|| {
+        format!("backup {backup} has no file for shard {shard} of collection {index}")
+    })
 }
 
 fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {

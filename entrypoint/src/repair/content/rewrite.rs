@@ -66,7 +66,9 @@ async fn wait_for_mark(reader: &Reader, target: PeerId, marked: bool) -> Result<
             .is_some_and(|marks| marks.contains_key(&target) == marked)
     };
     let waited = tokio::time::timeout(MARK_TIMEOUT, shared_status.wait_for(shown)).await;
-    drop(waited.context("the controller has not recorded the replica's mark")??);
+    drop(waited.context(
+        "timed out waiting for the controller to record whether the replica is incomplete",
+    )??);
     Ok(())
 }
 

@@ -129,7 +129,7 @@ async fn vote_and_act(
             && marks_of(&view, &shard) == marks;
         ensure!(
             unchanged,
-            "the shard's replicas or their marks changed during the vote"
+            "the shard's replicas, or which of them are incomplete, changed during the comparison"
         );
     }
     let verdict = tally.verdict(replaced);

@@ -91,7 +91,7 @@ pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
     let mut record = record.clone();
     for at in record.collections.values_mut() {
         if !matches!(at, CollectionProgress::Done { .. }) {
-            *at = CollectionProgress::Failed(format!("given up by {by}"));
+            *at = CollectionProgress::Failed(format!("loss accepted by {by}"));
         }
     }
     record.accepted = Some(by.to_owned());

@@ -83,7 +83,7 @@ pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
     for at in record.collections.values_mut() {
         match at {
             CollectionProgress::Done { .. } => restored = true,
-            _ => *at = CollectionProgress::Failed("Qdrant refuses it".to_owned()),
+            _ => *at = CollectionProgress::Failed("Qdrant rejected the collection".to_owned()),
         }
     }
     restored.then_some(record)
@@ -143,7 +143,10 @@ pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProg
         .collect();
     for name in record.collections.keys() {
         collections.entry(name.clone()).or_insert_with(|| {
-            CollectionProgress::Failed(format!("backup {} lacks it", manifest.backup))
+            CollectionProgress::Failed(format!(
+                "the collection is not in backup {}",
+                manifest.backup
+            ))
         });
     }
     RestoreProgress {

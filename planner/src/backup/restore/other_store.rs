@@ -57,7 +57,7 @@ pub fn restorable_manifest(
     match (manifest, tombstone) {
         (RecordRead::Absent, _) | (_, RecordRead::Good(_) | RecordRead::Refused(_)) => {
             Err(Refusal::NotFound(format!(
-                "backup {backup} was deleted there; restore a newer one, or pin it in the other cluster first"
+                "backup {backup} was deleted from that store; restore a newer one, or pin it in the other cluster first"
             )))
         }
         (RecordRead::Unread(why), _) | (_, RecordRead::Unread(why)) => Err(Refusal::Unread(why)),

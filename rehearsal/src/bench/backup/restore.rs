@@ -59,7 +59,7 @@ pub(super) async fn measure(
         let by_http = files.restore(plan, Source::Http, 1, points).await?;
         let by_file = files.restore(plan, Source::Directory, 1, points).await?;
         println!(
-            "restore, run {run}: ours {:.2} s, {:.2} s from the loss to serving; by hand {by_http:.2} s by \
+            "restore, run {run}: ours {:.2} s, {:.2} s from the loss to serving; plain Qdrant {by_http:.2} s by \
              HTTP, {by_file:.2} s from a directory",
             lost.restored, lost.serving
         );

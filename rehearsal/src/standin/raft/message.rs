@@ -94,7 +94,11 @@ pub(crate) enum Body {
         /// The term of the candidate's last log entry.
         last_term: u64,
     },
-    VoteReply { granted: bool },
+    VoteReply {
+        granted: bool,
+    },
     /// A proposal that a follower forwards to its leader.
-    Propose { payload: Payload },
+    Propose {
+        payload: Payload,
+    },
 }
