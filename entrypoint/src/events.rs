@@ -58,7 +58,7 @@ events! {
     GRANT_GIVEN = "grant.given": "The controller allowed a task to join or to become ready.";
     GRANT_WITHDRAWN = "grant.withdrawn": "The controller cleared a task's admission, because it was used or is no longer needed.";
     DRAIN_BEGUN = "evacuation.begun": "The controller started to drain a task so that ECS can stop it.";
-    DRAIN_ENDED = "evacuation.ended": "No task is being drained any longer.";
+    DRAIN_ENDED = "evacuation.ended": "The controller cleared a task's drain order.";
     PEER_RELEASED = "peer.released": "A drained task has no replicas left and is waiting for ECS to stop it.";
     REPAIR_PLAN = "heal.plan": "The repair plan changed. Includes the next action and what the controller is waiting for.";
     REPAIR_ACTION = "heal.action": "The controller sent a change request to Qdrant.";

@@ -99,7 +99,7 @@ pub struct ScheduleInput {
     pub now: Utc,
     /// Whether the wall clock is synchronised.
     pub synchronised: Synchronised,
-    /// The backups in the store.
+    /// The scheduled and final backups in the store.
     pub taken: Observed<ScheduledBackups>,
     /// The running backup, if any.
     pub under_way: Option<BackupId>,

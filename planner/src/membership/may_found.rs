@@ -36,7 +36,8 @@ pub(crate) struct AllowedClaim {
     pub(crate) alarm: Option<Alarm>,
 }
 
-/// Decides whether a new cluster starts empty or from the backups. If backups exist, it is never started empty.
+/// Decides whether a new cluster starts empty or from the backups. Existing backups are restored, unless the cluster
+/// adopts another stack's store.
 fn wanted_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
     match store.backups {
         None => {

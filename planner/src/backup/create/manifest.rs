@@ -295,7 +295,7 @@ fn file(
         return Err(stray("it belongs to another backup"));
     }
     if part.generation != plan.source.generation {
-        return Err(stray("it was taken in another generation"));
+        return Err(stray("it was written by another generation of the cluster"));
     }
     if part.collection != planned.name {
         return Err(stray("it belongs to another collection"));

@@ -90,7 +90,9 @@ impl<'a> SurvivorView<'a> {
             peer,
             listed: disk.voters.iter().copied().chain([peer]).collect(),
             voters: disk.voters.clone(),
-            commit: disk.commit.ok_or("the disk has no commit index")?,
+            commit: disk
+                .commit
+                .ok_or("no Raft commit index was found on this disk")?,
             named: None,
             votes: false,
             begun: false,
@@ -142,7 +144,7 @@ impl<'a> SurvivorView<'a> {
             peer,
             listed: formed.survivors.clone(),
             voters: formed.survivors.clone(),
-            commit: commit.ok_or("the disk has no commit index")?,
+            commit: commit.ok_or("no Raft commit index was found on this disk")?,
             named: None,
             votes: false,
             begun: mark.is_some_and(|mark| mark.begun),

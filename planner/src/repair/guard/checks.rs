@@ -61,7 +61,7 @@ pub(super) fn readable<'a>(
             Some((None, why)) => Refusal::Unread(None, why.to_owned()),
             _ => Refusal::Unread(
                 Some(name.clone()),
-                "no data in the current cluster view".to_owned(),
+                "it is missing from the latest view of the cluster".to_owned(),
             ),
         }),
     }
