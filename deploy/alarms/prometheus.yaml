@@ -1,5 +1,5 @@
-# Alerts for Prometheus, one for each alarm of docs/runbook.md. Made from the list in the code: change it there
-# (planner/src/alarms.rs) and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from planner/src/alarms.rs: edit that file
+# and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 groups:
   - name: qdrant-on-fargate
     rules:
@@ -10,9 +10,10 @@ groups:
           severity: critical
           alarm: no_task_answers
         annotations:
-          summary: "No task of the service has told a figure for two minutes."
-          description: "Nothing serves, or nobody hears the tasks."
-          action: "Look at the service in ECS: do tasks run, and why did the last ones end?"
+          summary: "No task has reported metrics for two minutes."
+          description: "The service is down, or its metrics are not being collected."
+          action: "Check in ECS whether tasks are running, and why the last ones stopped."
+          runbook: docs/runbook.md#no_task_answers
       - alert: QdrantNoTaskReady
         expr: "max(entrypoint_ready) == 0"
         for: 2m
@@ -20,9 +21,10 @@ groups:
           severity: critical
           alarm: no_task_ready
         annotations:
-          summary: "For two minutes no task of the service has been ready."
-          description: "The load balancer has nobody to send clients to."
-          action: "Open the page of any task, or `entrypoint status`: the reason stands there."
+          summary: "No task has been ready for two minutes."
+          description: "The load balancer has no healthy target."
+          action: "Find the reason on any task's status page, or run `entrypoint status`."
+          runbook: docs/runbook.md#no_task_ready
       - alert: QdrantShardLost
         expr: "max by (name) (entrypoint_alarm{name=\"shard_lost\"}) == 1"
         for: 0m
@@ -30,9 +32,10 @@ groups:
           severity: critical
           alarm: shard_lost
         annotations:
-          summary: "Every copy of a shard was on nodes that are dead for good; the loss is on record."
-          description: "The points of this shard are gone from the cluster."
+          summary: "All replicas of a shard were on permanently failed nodes."
+          description: "The shard's points are gone from the cluster, and the loss has been recorded."
           action: "Restore the collection from a backup, or delete the collection or its shard key."
+          runbook: docs/runbook.md#shard_lost
       - alert: QdrantShardUnavailable
         expr: "max by (name) (entrypoint_alarm{name=\"shard_unavailable\"}) == 1"
         for: 0m
@@ -40,9 +43,10 @@ groups:
           severity: critical
           alarm: shard_unavailable
         annotations:
-          summary: "For two minutes no node that answers has had an Active copy of a shard."
-          description: "Reads and writes of this shard fail. Its data may come back with its nodes."
-          action: "Look at the tasks that held a copy. Do not end them: their disks may hold the last one."
+          summary: "No reachable node has had an Active replica of a shard for two minutes."
+          description: "Reads and writes on the shard fail. Its data may return when its nodes do."
+          action: "Check the tasks that held a replica. Do not stop them: their disks may hold the last one."
+          runbook: docs/runbook.md#shard_unavailable
       - alert: QdrantAddressOccupied
         expr: "max by (name) (entrypoint_alarm{name=\"address_occupied\"}) == 1"
         for: 0m
@@ -50,9 +54,10 @@ groups:
           severity: critical
           alarm: address_occupied
         annotations:
-          summary: "For two minutes a dead node with the only copy of a shard has been waited for, and another task has its address."
-          description: "Qdrant lets nobody in at the address of a node that holds something."
-          action: "End that task, so that the next one gets another address; or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which that copy is given up."
+          summary: "A new task has had the address of a dead node with a shard's only replica for two minutes."
+          description: "Qdrant does not let a peer join at the address of a peer that still holds replicas."
+          action: "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost."
+          runbook: docs/runbook.md#address_occupied
       - alert: QdrantQuorumLost
         expr: "max by (name) (entrypoint_alarm{name=\"quorum_lost\"}) == 1"
         for: 0m
@@ -60,9 +65,10 @@ groups:
           severity: critical
           alarm: quorum_lost
         annotations:
-          summary: "Nothing commits: fewer than a majority of the voters answer."
-          description: "Reads of live shards go on. Collections cannot be changed and nothing is repaired."
-          action: "Read the end of the alarm's text: it says whether the survivors go on by themselves and what is in the way."
+          summary: "Raft cannot commit: a majority of the voters is not reachable."
+          description: "Reads of available shards continue. Collections cannot be changed and no repairs run."
+          action: "Read the end of the alarm message: it states whether quorum recovery starts automatically and what blocks it."
+          runbook: docs/runbook.md#quorum_lost
       - alert: QdrantQuorumRecovery
         expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery\"}) == 1"
         for: 0m
@@ -70,9 +76,10 @@ groups:
           severity: critical
           alarm: quorum_recovery
         annotations:
-          summary: "The survivors of a lost majority begin a new generation with their data."
-          description: "The cluster comes back within seconds. The last changes to collections, aliases and indexes may be missing."
-          action: "Compare collections and aliases with what your applications created."
+          summary: "Quorum was lost, and the surviving nodes are forming a new generation with their data."
+          description: "The cluster returns within seconds. The latest changes to collections, aliases and indexes may be missing."
+          action: "Check that the collections and aliases match what your applications created."
+          runbook: docs/runbook.md#quorum_recovery
       - alert: QdrantQuorumRecoveryStuck
         expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery_stuck\"}) == 1"
         for: 0m
@@ -80,9 +87,10 @@ groups:
           severity: critical
           alarm: quorum_recovery_stuck
         annotations:
-          summary: "A task has left its generation, or waits to, for a new one that was not formed."
-          description: "The data is kept and not served."
-          action: "Bring back the store and the task that the text names."
+          summary: "Quorum recovery has stalled: a task is waiting for a generation that has not formed."
+          description: "The task keeps its data but does not serve it."
+          action: "Restore access to the store and to the task named in the alarm message."
+          runbook: docs/runbook.md#quorum_recovery_stuck
       - alert: QdrantClusterLost
         expr: "max by (name) (entrypoint_alarm{name=\"cluster_lost\"}) == 1"
         for: 0m
@@ -90,9 +98,10 @@ groups:
           severity: critical
           alarm: cluster_lost
         annotations:
-          summary: "All members were lost and a new cluster takes their place."
-          description: "What was written after the newest backup is lost; without a backup, everything."
-          action: "Watch the restore on the page. Then find out what ended all tasks at once."
+          summary: "All members were lost, and a new cluster is replacing them."
+          description: "Writes made after the latest backup are lost. Without a backup, all data is lost."
+          action: "Follow the restore on the status page, then find out what stopped all tasks at once."
+          runbook: docs/runbook.md#cluster_lost
       - alert: QdrantRestoreWaits
         expr: "max by (name) (entrypoint_alarm{name=\"restore_waits\"}) == 1"
         for: 0m
@@ -100,9 +109,10 @@ groups:
           severity: critical
           alarm: restore_waits
         annotations:
-          summary: "Everything was lost, backups exist, and nothing is restored without a person."
+          summary: "The cluster was lost and backups exist, but the restore needs an operator."
           description: "No task is ready."
-          action: "Read why in the text. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store."
+          action: "The alarm message gives the cause. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store."
+          runbook: docs/runbook.md#restore_waits
       - alert: QdrantRestoreFails
         expr: "max by (name) (entrypoint_alarm{name=\"restore_fails\"}) == 1"
         for: 0m
@@ -110,9 +120,10 @@ groups:
           severity: critical
           alarm: restore_fails
         annotations:
-          summary: "A restore does not go on."
-          description: "A restore of everything keeps all tasks unready; one by hand keeps its collections out."
-          action: "Do what the text says: choose another backup, or accept the loss."
+          summary: "A restore is not making progress."
+          description: "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable."
+          action: "Follow the alarm message: choose another backup, or accept the loss."
+          runbook: docs/runbook.md#restore_fails
       - alert: QdrantDataForeign
         expr: "max by (name) (entrypoint_alarm{name=\"data_foreign\"}) == 1"
         for: 0m
@@ -120,9 +131,10 @@ groups:
           severity: critical
           alarm: data_foreign
         annotations:
-          summary: "The storage directory holds Qdrant data that no cluster of this service wrote."
-          description: "The task does not start Qdrant, and touches nothing."
+          summary: "The storage directory holds Qdrant data that this service did not write."
+          description: "The task does not start Qdrant and leaves the data untouched."
           action: "Mount an empty volume, or move the data away."
+          runbook: docs/runbook.md#data_foreign
       - alert: QdrantStoreForeign
         expr: "max by (name) (entrypoint_alarm{name=\"store_foreign\"}) == 1"
         for: 0m
@@ -130,9 +142,10 @@ groups:
           severity: critical
           alarm: store_foreign
         annotations:
-          summary: "The store belongs to another service, another stack, or another cluster."
-          description: "Nothing is read from it or written into it."
-          action: "Give every service a store of its own with ENTRYPOINT_STORE."
+          summary: "The store belongs to another service, stack or cluster."
+          description: "The task does not use the store for records or backups."
+          action: "Give each service its own store with ENTRYPOINT_STORE."
+          runbook: docs/runbook.md#store_foreign
       - alert: QdrantClustersContradict
         expr: "max by (name) (entrypoint_alarm{name=\"clusters_contradict\"}) == 1"
         for: 0m
@@ -140,9 +153,10 @@ groups:
           severity: critical
           alarm: clusters_contradict
         annotations:
-          summary: "Nodes, or nodes and the store, name generations that do not follow from each other."
-          description: "Nothing is decided and no data is touched."
-          action: "Find out which cluster is the right one, and stop the other."
+          summary: "Possible split brain: nodes, or nodes and the store, report conflicting generations."
+          description: "The task takes no action and leaves all data untouched."
+          action: "Determine which cluster is the correct one, and stop the other."
+          runbook: docs/runbook.md#clusters_contradict
       - alert: QdrantNodeUnreadable
         expr: "max by (name) (entrypoint_alarm{name=\"node_unreadable\"}) == 1"
         for: 0m
@@ -150,9 +164,10 @@ groups:
           severity: critical
           alarm: node_unreadable
         annotations:
-          summary: "Something answers at a known address and cannot be read."
-          description: "New tasks wait, because it may be a living member."
-          action: "Was the API key changed, or does the address belong to something else now?"
+          summary: "A known address responds, but not with a valid node report."
+          description: "New tasks wait, because a live member may be at that address."
+          action: "Check whether the API key changed, or whether another service now uses the address."
+          runbook: docs/runbook.md#node_unreadable
       - alert: QdrantDataFenced
         expr: "max by (name) (entrypoint_alarm{name=\"data_fenced\"}) == 1"
         for: 0m
@@ -160,9 +175,10 @@ groups:
           severity: critical
           alarm: data_fenced
         annotations:
-          summary: "The cluster goes on without this node, whose disk still holds collections."
+          summary: "This node was removed from the cluster, but its disk still holds collections."
           description: "The data is kept and Qdrant stays stopped."
-          action: "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is complete."
+          action: "Leave the task running while replicas are missing elsewhere. It quarantines its data automatically once the cluster is fully replicated."
+          runbook: docs/runbook.md#data_fenced
       - alert: QdrantDataCannotRun
         expr: "max by (name) (entrypoint_alarm{name=\"data_cannot_run\"}) == 1"
         for: 0m
@@ -170,9 +186,10 @@ groups:
           severity: critical
           alarm: data_cannot_run
         annotations:
-          summary: "Qdrant cannot run or does not serve with the data on this disk."
-          description: "The data is kept. The task starts empty once every copy has another Active one elsewhere."
-          action: "Look at Qdrant's log. If all tasks say so, roll the image back or give more memory."
+          summary: "Qdrant cannot start or serve with the data on this disk."
+          description: "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere."
+          action: "Check Qdrant's log. If all tasks raise this alarm, roll back the image or add memory."
+          runbook: docs/runbook.md#data_cannot_run
       - alert: QdrantFoundingFails
         expr: "max by (name) (entrypoint_alarm{name=\"founding_fails\"}) == 1"
         for: 0m
@@ -180,9 +197,10 @@ groups:
           severity: critical
           alarm: founding_fails
         annotations:
-          summary: "A new cluster could not be formed by this task."
-          description: "Other tasks try."
-          action: "Look at Qdrant's log, DNS and the store."
+          summary: "This task failed to bootstrap a new cluster."
+          description: "Other tasks try next."
+          action: "Check Qdrant's log, DNS and the store."
+          runbook: docs/runbook.md#founding_fails
       - alert: QdrantNotAMember
         expr: "max by (name) (entrypoint_alarm{name=\"not_a_member\"}) == 1"
         for: 0m
@@ -190,9 +208,10 @@ groups:
           severity: critical
           alarm: not_a_member
         annotations:
-          summary: "For three loss time-outs this task has not belonged to a working cluster, and no other alarm says why."
-          description: "It holds no copy and serves nobody."
-          action: "Read `reason` in `entrypoint status`."
+          summary: "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT."
+          description: "The task serves no replicas and no clients, and no other alarm explains why."
+          action: "Check `reason` in `entrypoint status`."
+          runbook: docs/runbook.md#not_a_member
       - alert: QdrantQuarantineBlocks
         expr: "max by (name) (entrypoint_alarm{name=\"quarantine_blocks\"}) == 1"
         for: 0m
@@ -200,9 +219,10 @@ groups:
           severity: critical
           alarm: quarantine_blocks
         annotations:
-          summary: "The cluster is lost, and this task keeps quarantined data."
-          description: "No new cluster is formed while that data could be the last there is."
-          action: "Save `.entrypoint/aside/` from its disk, or end the task."
+          summary: "The cluster is lost, and this task holds quarantined data."
+          description: "No new cluster is formed, because the quarantined data may be all that is left."
+          action: "Copy `.entrypoint/aside/` off the task's disk, or stop the task."
+          runbook: docs/runbook.md#quarantine_blocks
       - alert: QdrantDiskUnreadable
         expr: "max by (name) (entrypoint_alarm{name=\"disk_unreadable\"}) == 1"
         for: 0m
@@ -211,8 +231,9 @@ groups:
           alarm: disk_unreadable
         annotations:
           summary: "This task cannot read its own disk."
-          description: "Nothing is decided or changed there; Qdrant goes on."
-          action: "Let its copies exist elsewhere before you end the task."
+          description: "The entrypoint takes no action on this task. Qdrant keeps running."
+          action: "Make sure that the task's shards have replicas elsewhere, then stop the task."
+          runbook: docs/runbook.md#disk_unreadable
       - alert: QdrantDiskFull
         expr: "max by (name) (entrypoint_alarm{name=\"disk_full\"}) == 1"
         for: 0m
@@ -221,8 +242,9 @@ groups:
           alarm: disk_full
         annotations:
           summary: "Less than 512 MiB, or 2 %, of the disk is free."
-          description: "Qdrant refuses writes when twice the size of its write-ahead log is left (64 MiB by default)."
+          description: "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default)."
           action: "Delete points or collections, add tasks, or give the task a larger disk."
+          runbook: docs/runbook.md#disk_full
       - alert: QdrantDiskHigh
         expr: "max by (name) (entrypoint_alarm{name=\"disk_high\"}) == 1"
         for: 2m
@@ -230,9 +252,10 @@ groups:
           severity: warning
           alarm: disk_high
         annotations:
-          summary: "The disk is filled to 80 % (until it is below 75 % again)."
-          description: "Repairs and snapshots need room as well."
+          summary: "Disk usage has reached 80 %. The alarm clears below 75 %."
+          description: "Repairs and snapshots also need free space."
           action: "Give the task definition a larger disk, or add tasks."
+          runbook: docs/runbook.md#disk_high
       - alert: QdrantDiskFillsSoon
         expr: "max by (name) (entrypoint_alarm{name=\"disk_fills_soon\"}) == 1"
         for: 2m
@@ -240,9 +263,10 @@ groups:
           severity: warning
           alarm: disk_fills_soon
         annotations:
-          summary: "At the pace of the last hour the disk is full within six hours."
-          description: "Writes will be refused."
-          action: "See what is written; give a larger disk, or add tasks, before it is full."
+          summary: "At the last hour's growth rate, the disk will be full within six hours."
+          description: "Qdrant will reject writes."
+          action: "Find out what is being written. Enlarge the disk or add tasks before it fills up."
+          runbook: docs/runbook.md#disk_fills_soon
       - alert: QdrantMemoryHigh
         expr: "max by (name) (entrypoint_alarm{name=\"memory_high\"}) == 1"
         for: 2m
@@ -250,9 +274,10 @@ groups:
           severity: warning
           alarm: memory_high
         annotations:
-          summary: "Memory that cannot be given back, or the number of memory mappings, is at 80 % of its limit."
-          description: "At the limit the kernel ends Qdrant, or refuses to map its files."
-          action: "Give the task more memory, add tasks, or keep vectors on disk. For mappings use fewer collections or shards."
+          summary: "Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit."
+          description: "At the limit, the kernel kills Qdrant or refuses to map its files."
+          action: "Give the task more memory, add tasks, or store vectors on disk. To reduce mappings, use fewer collections or shards."
+          runbook: docs/runbook.md#memory_high
       - alert: QdrantMemoryFillsSoon
         expr: "max by (name) (entrypoint_alarm{name=\"memory_fills_soon\"}) == 1"
         for: 2m
@@ -260,9 +285,10 @@ groups:
           severity: warning
           alarm: memory_fills_soon
         annotations:
-          summary: "At the pace of the last hour the memory limit is reached within six hours."
-          description: "The kernel will end Qdrant."
+          summary: "At the last hour's growth rate, memory will run out within six hours."
+          description: "The kernel will kill Qdrant."
           action: "Give the task more memory, or add tasks."
+          runbook: docs/runbook.md#memory_fills_soon
       - alert: QdrantOutOfMemory
         expr: "max by (name) (entrypoint_alarm{name=\"out_of_memory\"}) == 1"
         for: 0m
@@ -270,9 +296,10 @@ groups:
           severity: critical
           alarm: out_of_memory
         annotations:
-          summary: "In the last ten minutes the kernel ended a process of this task for lack of memory."
-          description: "Qdrant starts again and loads its data; meanwhile its copies are missing."
+          summary: "The OOM killer terminated a process in this task in the last ten minutes."
+          description: "Qdrant restarts and reloads its data. Its replicas are unavailable until then."
           action: "Give the task more memory."
+          runbook: docs/runbook.md#out_of_memory
       - alert: QdrantKeyRefused
         expr: "max by (name) (entrypoint_alarm{name=\"key_refused\"}) == 1"
         for: 0m
@@ -280,9 +307,10 @@ groups:
           severity: critical
           alarm: key_refused
         annotations:
-          summary: "This task's own Qdrant refuses the API key that the entrypoint has."
+          summary: "This task's Qdrant rejects the entrypoint's API key."
           description: "The task is not ready and cannot be repaired."
-          action: "`entrypoint check-config` prints what is read: give both the same key. If only new tasks say so in a rollout, TLS was switched (docs/configuration.md)."
+          action: "Run `entrypoint check-config` and give both the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
+          runbook: docs/runbook.md#key_refused
       - alert: QdrantQdrantRestarts
         expr: "max by (name) (entrypoint_alarm{name=\"qdrant_restarts\"}) == 1"
         for: 0m
@@ -290,9 +318,10 @@ groups:
           severity: critical
           alarm: qdrant_restarts
         annotations:
-          summary: "Qdrant has ended five times without a calm run between."
-          description: "This node's copies are not served."
-          action: "`qdrant.exited` in the log says how it ended; Qdrant's own log says why."
+          summary: "Qdrant is in a crash loop: it has exited five times in a row."
+          description: "This node's replicas are unavailable."
+          action: "The `qdrant.exited` log event shows how it exited, and Qdrant's own log shows why."
+          runbook: docs/runbook.md#qdrant_restarts
       - alert: QdrantNodeSilent
         expr: "max by (name) (entrypoint_alarm{name=\"node_silent\"}) == 1"
         for: 2m
@@ -300,9 +329,10 @@ groups:
           severity: warning
           alarm: node_silent
         annotations:
-          summary: "A node of the cluster is unreachable, or its Qdrant does not serve."
-          description: "Its copies are missing until it is back or replaced. Nothing is lost while each shard has another copy."
-          action: "Nothing: it is replaced and its copies are made anew. Look at its task if this lasts for minutes."
+          summary: "A node is unreachable, or its Qdrant is not serving."
+          description: "Its replicas are unavailable until it returns or is replaced. No data is lost while each shard has another replica."
+          action: "Usually none: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes."
+          runbook: docs/runbook.md#node_silent
       - alert: QdrantCopiesMissing
         expr: "max by (name) (entrypoint_alarm{name=\"copies_missing\"}) == 1"
         for: 2m
@@ -310,9 +340,10 @@ groups:
           severity: warning
           alarm: copies_missing
         annotations:
-          summary: "A shard has fewer Active copies on nodes that answer than it should have."
-          description: "Reads and writes go on. The next failure may hurt."
-          action: "Nothing while a repair is under way; the page says what it waits for."
+          summary: "A shard has fewer reachable Active replicas than its replication factor."
+          description: "Reads and writes continue, but another failure may cause an outage or data loss."
+          action: "None while a repair is in progress. The status page shows what the repair is waiting for."
+          runbook: docs/runbook.md#copies_missing
       - alert: QdrantCopiesDiverged
         expr: "max by (name) (entrypoint_alarm{name=\"copies_diverged\"}) == 1"
         for: 0m
@@ -321,8 +352,9 @@ groups:
           alarm: copies_diverged
         annotations:
           summary: "The Active replicas of a shard differ in their clocks or points."
-          description: "Reads give different answers, depending on the node."
-          action: "Nothing while it is repaired. If the text names points without a majority, write or delete them again (docs/runbook.md)."
+          description: "Reads return different results depending on the node."
+          action: "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md)."
+          runbook: docs/runbook.md#copies_diverged
       - alert: QdrantRepairBlind
         expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"
         for: 0m
@@ -330,9 +362,10 @@ groups:
           severity: critical
           alarm: repair_blind
         annotations:
-          summary: "For two minutes the controller has not been able to look at the cluster."
-          description: "Nothing is repaired and no task joins."
-          action: "`entrypoint plan` on the task that leads says what cannot be read."
+          summary: "The controller has been unable to read the cluster state for two minutes."
+          description: "No repairs run and no task can join."
+          action: "Run `entrypoint plan` on the leader to see what cannot be read."
+          runbook: docs/runbook.md#repair_blind
       - alert: QdrantRepairFails
         expr: "max by (name) (entrypoint_alarm{name=\"repair_fails\"}) == 1"
         for: 0m
@@ -340,9 +373,10 @@ groups:
           severity: critical
           alarm: repair_fails
         annotations:
-          summary: "Qdrant has refused the same repair six times in a row."
-          description: "Copies stay missing."
-          action: "The lines `heal.failed` in the log say what Qdrant answered."
+          summary: "Qdrant has rejected the same repair six times in a row."
+          description: "Missing replicas are not replaced."
+          action: "The `heal.failed` log events contain Qdrant's response."
+          runbook: docs/runbook.md#repair_fails
       - alert: QdrantRepairStuck
         expr: "max by (name) (entrypoint_alarm{name=\"repair_stuck\"}) == 1"
         for: 0m
@@ -350,9 +384,10 @@ groups:
           severity: critical
           alarm: repair_stuck
         annotations:
-          summary: "A repair has waited for twice ENTRYPOINT_LOST_COPY_TIMEOUT (a transfer: four times)."
-          description: "Copies stay missing, or a deployment does not go on."
-          action: "`entrypoint plan` on the task that leads says what it waits for."
+          summary: "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer)."
+          description: "Missing replicas are not replaced, or a deployment is stalled."
+          action: "Run `entrypoint plan` on the leader to see what the repair is waiting for."
+          runbook: docs/runbook.md#repair_stuck
       - alert: QdrantBackupOverdue
         expr: "max by (name) (entrypoint_alarm{name=\"backup_overdue\"}) == 1"
         for: 0m
@@ -360,9 +395,10 @@ groups:
           severity: critical
           alarm: backup_overdue
         annotations:
-          summary: "The newest complete backup is older than two intervals and ten minutes."
-          description: "A total loss now costs everything written since."
-          action: "The page and `backups` in `entrypoint status` of the task that leads say what they wait for."
+          summary: "The latest complete backup is older than two backup intervals plus ten minutes."
+          description: "If the cluster is lost now, all writes since that backup are lost."
+          action: "Check the status page, or `backups` in `entrypoint status` on the leader, to see what blocks the backup."
+          runbook: docs/runbook.md#backup_overdue
       - alert: QdrantBackupsNeedAttention
         expr: "max by (name) (entrypoint_alarm{name=\"backups_need_attention\"}) == 1"
         for: 0m
@@ -370,9 +406,10 @@ groups:
           severity: critical
           alarm: backups_need_attention
         annotations:
-          summary: "Backups cannot be made, or not as they should be."
-          description: "The text says what is at risk."
-          action: "Do what the text says."
+          summary: "Backups are failing or degraded."
+          description: "The alarm message states what is at risk."
+          action: "Follow the instructions in the alarm message."
+          runbook: docs/runbook.md#backups_need_attention
       - alert: QdrantVerificationFails
         expr: "max by (name) (entrypoint_alarm{name=\"verification_fails\"}) == 1"
         for: 0m
@@ -380,9 +417,10 @@ groups:
           severity: critical
           alarm: verification_fails
         annotations:
-          summary: "The newest backup that was verified is bad."
-          description: "That backup does not count; older ones do."
-          action: "Look at the store. The next backup is a new copy of everything."
+          summary: "The most recently verified backup is corrupt."
+          description: "That backup is not used. Older backups remain usable."
+          action: "Check the store. The next backup writes all data again."
+          runbook: docs/runbook.md#verification_fails
       - alert: QdrantStoreFails
         expr: "max by (name) (entrypoint_alarm{name=\"store_fails\"}) == 1"
         for: 2m
@@ -391,8 +429,9 @@ groups:
           alarm: store_fails
         annotations:
           summary: "The store cannot be read or written."
-          description: "The cluster goes on. No backup is made and no new cluster can be formed."
-          action: "Look at the file system or the bucket: mount target, permissions, room."
+          description: "The cluster keeps running, but no backups are made and no new cluster can be formed."
+          action: "Check the file system or bucket: mount target, permissions and free space."
+          runbook: docs/runbook.md#store_fails
       - alert: QdrantStoreUnrecorded
         expr: "max by (name) (entrypoint_alarm{name=\"store_unrecorded\"}) == 1"
         for: 0m
@@ -400,9 +439,10 @@ groups:
           severity: critical
           alarm: store_unrecorded
         annotations:
-          summary: "The store was emptied under a living cluster and another record stands in its place."
-          description: "After a total loss the cluster could not be told from another."
-          action: "Remove the store's `generations` directory: the members write theirs again."
+          summary: "The store was wiped while the cluster was running and now holds a conflicting generation record."
+          description: "After a total loss, this cluster could not be distinguished from another one."
+          action: "Delete the store's `generations` directory. The members recreate their records."
+          runbook: docs/runbook.md#store_unrecorded
       - alert: QdrantCanaryFails
         expr: "max by (name) (entrypoint_alarm{name=\"canary_fails\"}) == 1"
         for: 0m
@@ -410,9 +450,10 @@ groups:
           severity: critical
           alarm: canary_fails
         annotations:
-          summary: "The canary could not create, write, read, search or delete on every node, twice in a row."
-          description: "Clients probably see the same."
-          action: "`entrypoint canary` says which step fails, and on which node."
+          summary: "The canary check (create, write, read, search, delete) has failed twice in a row."
+          description: "Clients probably see the same errors."
+          action: "Run `entrypoint canary` to see which step fails on which node."
+          runbook: docs/runbook.md#canary_fails
       - alert: QdrantNotProtected
         expr: "max by (name) (entrypoint_alarm{name=\"not_protected\"}) == 1"
         for: 2m
@@ -420,9 +461,10 @@ groups:
           severity: warning
           alarm: not_protected
         annotations:
-          summary: "ECS does not confirm that it will not stop this task, which holds data."
-          description: "Deployments are paced by readiness alone."
-          action: "Allow ecs:UpdateTaskProtection in the task role, and a way to the API of ECS."
+          summary: "This task holds data, but ECS has not confirmed its scale-in protection."
+          description: "Only readiness paces deployments."
+          action: "Allow ecs:UpdateTaskProtection in the task role, and make sure that the task can reach the ECS API."
+          runbook: docs/runbook.md#not_protected
       - alert: QdrantNoTaskWanted
         expr: "max by (name) (entrypoint_alarm{name=\"no_task_wanted\"}) == 1"
         for: 0m
@@ -430,6 +472,7 @@ groups:
           severity: critical
           alarm: no_task_wanted
         annotations:
-          summary: "ECS wants no task of this service any more."
-          description: "The data ends with the tasks; backups stay."
-          action: "If that is not intended, raise the desired count now."
+          summary: "The desired count of the ECS service is zero."
+          description: "The data is deleted when the tasks stop. Backups are kept."
+          action: "If this is unintended, raise the desired count immediately."
+          runbook: docs/runbook.md#no_task_wanted
