@@ -480,7 +480,7 @@ fn data_starts_with_one_witness_and_waits_without_any() {
         waits(&listed.round(), "10.0.0.2, which is unreachable");
         listed.at(2, probe(report(2, NodeState::Empty, None), None));
         acts(&listed.round(), &Action::StartMember);
-        waits(&no_store.round(), "1 of 3 answers");
+        waits(&no_store.round(), "1 of 3 DNS responses");
         acts(&no_store.rounds(2), &Action::StartMember);
     }
     scene.forget_store();

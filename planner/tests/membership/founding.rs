@@ -20,8 +20,8 @@ const FIRST: Action = Action::Claim {
 #[test]
 fn bootstraps_on_the_third_complete_dns_response_that_lists_this_task() {
     let mut scene = Scene::empty();
-    waits(&scene.round(), "1 of 3 answers");
-    waits(&scene.round(), "2 of 3 answers");
+    waits(&scene.round(), "1 of 3 DNS responses");
+    waits(&scene.round(), "2 of 3 DNS responses");
     acts(&scene.round(), &FIRST);
 }
 
@@ -94,7 +94,7 @@ fn a_failed_lookup_resets_the_response_count() {
     scene.dns_fails();
     waits(&scene.round(), "SERVFAIL");
     scene.seen.dns = dns;
-    waits(&scene.rounds(2), "2 of 3 answers");
+    waits(&scene.rounds(2), "2 of 3 DNS responses");
     acts(&scene.round(), &FIRST);
 }
 

@@ -104,7 +104,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     let mut scene = with_a_dead_member();
     scene.rounds(COMPLETE - 1);
     // The pause also resets the DNS history, which is the first reason reported.
-    waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 answers");
+    waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 DNS responses");
     assert_eq!(
         scene.memory.silence.hindrance(),
         Some("this task was paused")

@@ -320,7 +320,7 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
         Alarm::QuorumRecovery { missing: 3, .. }
     )));
     stops_for_claim(&mut scene, 3);
-    waits(&scene.round(), "first: task-2");
+    waits(&scene.round(), "to stop Qdrant: task-2");
     // The claimant does not wait for a survivor that has died since, even if DNS still lists it.
     scene.at(2, Probe::Unreachable);
     acts(&scene.round(), &Action::Kill);

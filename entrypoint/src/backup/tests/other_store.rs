@@ -68,7 +68,7 @@ impl Staging {
     async fn new(env: &[(&str, &str)]) -> Self {
         let own = store_with(&small(10), OPEN).await;
         let (config, (qdrant, keys)) = (config(env), qdrant().await);
-        let sources = RestoreSources::new(&config, own.backup_store.clone());
+        let sources = RestoreSources::new(&config, own.other());
         let restoring = RestoreRequests::new(&config, qdrant.clone(), sources.clone());
         Self {
             own,
