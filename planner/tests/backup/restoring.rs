@@ -242,6 +242,18 @@ fn a_restore_continues_after_quorum_recovery() {
 }
 
 #[test]
+fn a_peer_that_joins_during_the_load_does_not_block_the_comparison() {
+    let (mut view, articles, backup) = (cluster(), name("articles"), manifest());
+    for shard in collection(&mut view, "articles").shards.values_mut() {
+        shard.replicas.remove(&PeerId(3));
+    }
+    let entry = &backup.collections[0];
+    assert!(replicas_are_placed(&view, &articles, entry).is_err());
+    let holders = everything::loaded_holders(&view, &articles, entry).unwrap();
+    assert_eq!(holders[&ShardId(0)], [PeerId(1), PeerId(2)].into());
+}
+
+#[test]
 fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let there = manifest();
     let entry = &there.collections[0];

@@ -49,7 +49,7 @@ impl CollectionRestore<'_> {
     }
 
     fn has_other_holders(&self, view: &ClusterView, holders: &Holders) -> bool {
-        let now = everything::replicas_are_placed(view, self.source.name, self.source.entry);
+        let now = everything::loaded_holders(view, self.source.name, self.source.entry);
         replicas::has_lost_holder(view, holders) || now.is_ok_and(|now| now != *holders)
     }
 
@@ -60,7 +60,7 @@ impl CollectionRestore<'_> {
         uuid: &str,
     ) -> StepResult<Counts> {
         let (context, name) = (self.context, self.source.name);
-        everything::replicas_are_placed(view, name, self.source.entry)?;
+        everything::loaded_holders(view, name, self.source.entry)?;
         if self.resumed.is_some() {
             let reports = context.load_reports(view, uuid).await?;
             replicas::all_loads_ended(view, &reports)?;

@@ -429,6 +429,29 @@ pub fn replicas_are_placed(
     name: &CollectionName,
     wanted: &CollectionEntry,
 ) -> Result<Holders, Obstacle> {
+    holders_with_up_to(here(view), view, name, wanted)
+}
+
+/// The same for a collection that has been loaded. It may have fewer replicas than it could: repair adds those of a
+/// peer that joined during the load only after the restore has released the collection.
+///
+/// # Errors
+/// The reason why the replicas cannot be compared yet.
+pub fn loaded_holders(
+    view: &ClusterView,
+    name: &CollectionName,
+    wanted: &CollectionEntry,
+) -> Result<Holders, Obstacle> {
+    holders_with_up_to(1, view, name, wanted)
+}
+
+/// Requires the collection's replication factor, but at most `peers` replicas of each shard.
+fn holders_with_up_to(
+    peers: usize,
+    view: &ClusterView,
+    name: &CollectionName,
+    wanted: &CollectionEntry,
+) -> Result<Holders, Obstacle> {
     let there = match &view.collections {
         Observed::Unknown(why) => return Err(why.clone().into()),
         Observed::Known(all) => all.get(name).ok_or("the collection does not exist")?,
@@ -450,13 +473,8 @@ pub fn replicas_are_placed(
         )
         .into());
     }
-    let eligible = view
-        .peers
-        .values()
-        .filter(|peer| peer.is_eligible())
-        .count();
     let replicas = usize::try_from(there.factor).unwrap_or(usize::MAX);
-    holders(view, there, replicas.min(eligible).max(1))
+    holders(view, there, replicas.min(peers).max(1))
 }
 
 fn holders(view: &ClusterView, there: &Collection, replicas: usize) -> Result<Holders, Obstacle> {
