@@ -18,7 +18,7 @@ events! {
     SUMMARY = "entrypoint.summary": "The enabled and disabled features, and the URLs of the dashboard and the status page.";
     WARNING = "entrypoint.warning": "The configuration or the environment is valid but likely to cause problems.";
     FAILED = "entrypoint.failed": "The entrypoint hit a fatal error and exits.";
-    DECISION = "decision": "The reconcile loop's decision changed. Includes the phase, action, reason and observations.";
+    DECISION = "decision": "The reconcile loop's decision changed. Includes the phase, action and reason, and with an alarm or at level debug also the observations.";
     ALARM = "alarm": "A critical alarm was raised and needs an operator.";
     ALARM_WARNING = "alarm.warning": "A warning was raised for a problem that resolves itself or is not yet urgent.";
     ALARM_OVER = "alarm.over": "An alarm or a warning has cleared.";

@@ -340,7 +340,7 @@ impl Controller {
         if summary != self.last_logged {
             tracing::info!(
                 event = events::REPAIR_PLAN,
-                plan = page.to_string(),
+                plan = tracing::enabled!(tracing::Level::DEBUG).then(|| page.to_string()),
                 "{summary}"
             );
             self.last_logged = summary;

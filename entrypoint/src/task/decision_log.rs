@@ -201,12 +201,14 @@ impl Journal {
         );
         let changed = self.last_logged.as_ref() != Some(&now);
         if changed {
+            let (reason, is_routine) = (reason(seen, decided), decided.alarms.is_empty());
+            let with_record = !is_routine || tracing::enabled!(tracing::Level::DEBUG);
             tracing::info!(
                 event = events::DECISION,
                 phase = now.0,
                 action = now.1,
-                reason = reason(seen, decided),
-                record = record.to_string(),
+                reason,
+                record = with_record.then(|| record.to_string()),
             );
             self.last_logged = Some(now);
         }
