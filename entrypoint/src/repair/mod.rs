@@ -338,9 +338,11 @@ impl Controller {
         let page = shown_plan::of(plan, &view.service, self.mode);
         let summary = shown_plan::gist(plan);
         if summary != self.last_logged {
+            let with_plan =
+                !shown_plan::is_routine(plan) || tracing::enabled!(tracing::Level::DEBUG);
             tracing::info!(
                 event = events::REPAIR_PLAN,
-                plan = tracing::enabled!(tracing::Level::DEBUG).then(|| page.to_string()),
+                plan = with_plan.then(|| page.to_string()),
                 "{summary}"
             );
             self.last_logged = summary;

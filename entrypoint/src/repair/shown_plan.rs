@@ -18,19 +18,27 @@ pub(crate) fn blind(why: &str) -> Value {
     json!({ "steward": true, "why": why })
 }
 
+fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &Waiting> {
+    // The test write to Raft is made only when there is work to do. Otherwise, hide that its result is unknown.
+    plan.waiting_on.iter().filter(|why| {
+        plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
+    })
+}
+
+/// Whether the controller is waiting for nothing, so that the one-line summary tells an operator everything.
+pub(crate) fn is_routine(plan: &RepairPlan) -> bool {
+    reasons_to_wait(plan).next().is_none()
+}
+
 /// Returns the planned and the withheld actions, the reasons for waiting, and peer and shard counts.
 pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
-    // The test write to Raft is made only when there is work to do. Otherwise, hide that its result is unknown.
-    let waits = plan.waiting_on.iter().filter(|why| {
-        plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
-    });
     json!({
         "steward": true,
         "dry_run": mode == RepairMode::DryRun,
         "actions": plan.actions.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "withheld": plan.withheld.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
-        "waiting_on": waits.map(ToString::to_string).collect::<Vec<_>>(),
+        "waiting_on": reasons_to_wait(plan).map(ToString::to_string).collect::<Vec<_>>(),
         "peers": {
             "alive": report.alive,
             "hung": report.hung,
