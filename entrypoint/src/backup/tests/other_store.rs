@@ -66,9 +66,11 @@ struct Staging {
 
 impl Staging {
     async fn new(env: &[(&str, &str)]) -> Self {
-        let own = store_with(&small(10), OPEN).await;
+        let mut own = store_with(&small(10), OPEN).await;
+        // The fault-injecting store describes itself with a prefix, which would not match its URL.
+        own.backup_store = own.other();
         let (config, (qdrant, keys)) = (config(env), qdrant().await);
-        let sources = RestoreSources::new(&config, own.other());
+        let sources = RestoreSources::new(&config, own.backup_store.clone());
         let restoring = RestoreRequests::new(&config, qdrant.clone(), sources.clone());
         Self {
             own,
