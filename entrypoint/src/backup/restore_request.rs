@@ -230,7 +230,7 @@ impl RestoreRequests {
         }
         if let Some(job) = self.job().await?.filter(|job| !job.is_over()) {
             return conflict(format!(
-                "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --call-off`",
+                "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --cancel`",
                 job.backup, job.by, job.at
             ));
         }

@@ -134,7 +134,7 @@ pub(crate) struct Restore {
     #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
     pub backup: BackupOrLatest,
     /// Read the backup from another cluster's store: a directory that every task has mounted, or s3://bucket/prefix.
-    #[arg(long, value_name = "STORE", requires = "collection", conflicts_with_all = ["accept_loss", "call_off"])]
+    #[arg(long, value_name = "STORE", requires = "collection", conflicts_with_all = ["accept_loss", "cancel"])]
     pub from: Option<String>,
     /// Restore only this collection.
     #[arg(long)]
@@ -162,8 +162,8 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with_all = ["collection", "replace"])]
     pub accept_loss: bool,
     /// Cancel the running manual restore and delete the collections that it has created.
-    #[arg(long, conflicts_with_all = ["collection", "replace", "accept_loss", "dry_run", "wait"])]
-    pub call_off: bool,
+    #[arg(long, visible_alias = "call-off", conflicts_with_all = ["collection", "replace", "accept_loss", "dry_run", "wait"])]
+    pub cancel: bool,
     /// Your name, recorded with the request (default: the current user).
     #[arg(long)]
     pub owner: Option<String>,

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use anyhow::{Context, Result, bail};
 
+use super::output::{out, outln};
 use super::{EX_UNAVAILABLE, FAILURE, backup_table};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::check_files::{Checked, check};
@@ -44,8 +45,8 @@ pub(crate) async fn list(config: &Config, json: bool) -> Result<()> {
 
 fn print(backups: &[Judged], json: bool) {
     match json {
-        true => println!("{:#}", json!(backups)),
-        false => print!(
+        true => outln!("{:#}", json!(backups)),
+        false => out!(
             "{}",
             backup_table::render(backups.iter().map(|one| one.row.clone()))
         ),
@@ -57,7 +58,7 @@ pub(crate) async fn prune(config: &Config, json: bool) -> Result<()> {
     let mut backups = judged(config).await?;
     backups.retain(|one| !one.kept);
     match backups.is_empty() && !json {
-        true => println!("Nothing to delete: all backups are retained"),
+        true => outln!("Nothing to delete: all backups are retained"),
         false => print(&backups, json),
     }
     Ok(())
@@ -143,7 +144,7 @@ pub(crate) async fn verify(
         all.push(one);
     }
     if json {
-        println!("{:#}", json!(all));
+        outln!("{:#}", json!(all));
     }
     let wrong = all.iter().any(|one| !one.files.wrong.is_empty());
     let unread = all.iter().any(|one| !one.files.unread.is_empty());
@@ -202,20 +203,21 @@ async fn verified(store: &BackupStore, backup: BackupId) -> Verified {
 fn print_verified(one: &Verified) {
     let (backup, found) = (one.backup, &one.files);
     if let Some(why) = one.skipped {
-        return println!("{backup}  skipped: the backup {why}");
+        return outln!("{backup}  skipped: the backup {why}");
     }
     for name in &one.incomplete {
-        println!("{backup}  collection {name} is incomplete");
+        outln!("{backup}  collection {name} is incomplete");
     }
     for why in &found.wrong {
-        println!("{backup}  FAILED: {why}");
+        outln!("{backup}  FAILED: {why}");
     }
     for why in &found.unread {
-        println!("{backup}  unreadable: {why}");
+        outln!("{backup}  unreadable: {why}");
     }
-    println!(
+    outln!(
         "{backup}  {} files verified, {} bytes",
-        found.good, found.bytes
+        found.good,
+        found.bytes
     );
 }
 

@@ -10,6 +10,7 @@ use anyhow::{Result, bail, ensure};
 use axum::http::Method;
 
 use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
+use super::output::{errln, outln};
 use crate::backup::BackupStore;
 use crate::backup::request::{Record, RequestedBackup, what};
 use crate::backup::run::describe_incomplete;
@@ -38,7 +39,7 @@ pub(crate) async fn run(
     let record: Record = parse(answer)?;
     if !json {
         let Record { by, at, token, .. } = &record;
-        println!(
+        outln!(
             "Requested {} (by {by} at {at}, request {token})",
             what(&record.scope)
         );
@@ -49,12 +50,12 @@ pub(crate) async fn run(
     };
     if json {
         let backup = made.map(|(backup, _)| backup);
-        println!(
+        outln!(
             "{:#}",
             serde_json::json!({"request": record, "set": backup})
         );
     } else if let Some((_, line)) = made {
-        println!("{line}");
+        outln!("{line}");
     }
     Ok(())
 }
@@ -99,7 +100,7 @@ async fn wait_for_backup(config: &Config, record: &Record) -> Result<(BackupId, 
             now = format!("{now}; {}", status.backups.waits);
         }
         if now != last_printed {
-            eprintln!("{now}");
+            errln!("{now}");
             last_printed = now;
         }
         if Instant::now() > end {

@@ -5,6 +5,7 @@ mod backup;
 mod backup_create;
 mod backup_table;
 mod control_port;
+mod output;
 mod plan;
 mod query;
 mod restore;
@@ -19,6 +20,7 @@ use planner::names::CollectionName;
 
 use self::args::{BackupCommand, Cli, Command};
 use self::control_port::{COMMIT, ControlPort, EMPTY};
+use self::output::{errln, out, outln};
 use crate::backup::pin::Wish;
 use crate::backup::request::RequestedBackup;
 use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_markdown};
@@ -61,12 +63,10 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
     };
     dispatch(command, json).await.unwrap_or_else(|error| {
         if let Some(InvalidConfig(lines)) = error.downcast_ref() {
-            lines
-                .iter()
-                .for_each(|line| eprintln!("entrypoint: {line}"));
+            lines.iter().for_each(|line| errln!("entrypoint: {line}"));
             return Next::Exit(EX_USAGE);
         }
-        eprintln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
+        errln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
         Next::Exit(failure)
     })
 }
@@ -109,12 +109,10 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         Command::Canary => code = query::canary(&config()?, json).await?,
         Command::Alarms { prometheus } => query::alarms(json, prometheus)?,
         Command::Completions { shell } => {
-            clap_complete::generate(
-                shell,
-                &mut Cli::command(),
-                "entrypoint",
-                &mut std::io::stdout(),
-            );
+            // clap_complete panics on a write error, so it writes to memory.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "entrypoint", &mut script);
+            out!("{}", String::from_utf8_lossy(&script));
         }
         Command::Pause {
             owner,
@@ -139,9 +137,9 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         }
         Command::Backup { command } => code = dispatch_backup(&config()?, command, json).await?,
         Command::Restore(args) => restore::run(&config()?, args, json).await?,
-        Command::CheckConfig { markdown: true } => print!("{}", render_markdown()),
-        Command::CheckConfig { .. } if json => println!("{:#}", check_as_json(&config()?)),
-        Command::CheckConfig { .. } => print!("{}", render_check(&config()?)),
+        Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
+        Command::CheckConfig { .. } if json => outln!("{:#}", check_as_json(&config()?)),
+        Command::CheckConfig { .. } => out!("{}", render_check(&config()?)),
     }
     Ok(Next::Exit(code))
 }
@@ -203,8 +201,8 @@ async fn dispatch_backup(
 /// Prints the confirmation of a command that returns no data.
 fn print_done(line: &str, json: bool) {
     match json {
-        true => println!("{}", serde_json::json!({"done": line.trim_end()})),
-        false => println!("{}", line.trim_end()),
+        true => outln!("{}", serde_json::json!({"done": line.trim_end()})),
+        false => outln!("{}", line.trim_end()),
     }
 }
 

@@ -5,6 +5,7 @@ use axum::http::Method;
 use serde::de::DeserializeOwned;
 
 use super::control_port::{COMMIT, ControlPort, EMPTY, QUICK};
+use super::output::{out, outln};
 use super::plan::{self, Plan};
 use super::table;
 use crate::api::metrics::rules;
@@ -107,8 +108,8 @@ async fn print_route<T: DeserializeOwned>(
 ) -> Result<()> {
     let (text, parsed) = ControlPort(config).get(path).await?;
     match json {
-        true => println!("{text}"),
-        false => print!("{}", show(&parsed, table::width())),
+        true => outln!("{text}"),
+        false => out!("{}", show(&parsed, table::width())),
     }
     Ok(())
 }
@@ -158,8 +159,8 @@ pub(crate) async fn canary(config: &Config, json: bool) -> Result<u8> {
         .await?;
     let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {
-        true => println!("{text}"),
-        false => print!("{}", format_canary(&outcome, table::width())),
+        true => outln!("{text}"),
+        false => out!("{}", format_canary(&outcome, table::width())),
     }
     Ok(u8::from(!outcome.succeeded()))
 }
@@ -187,8 +188,8 @@ fn format_canary(outcome: &Outcome, width: u16) -> String {
 /// `entrypoint alarms`: lists all defined alarms as a table, as JSON or as Prometheus rules.
 pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
     match (json, prometheus) {
-        (true, _) => println!("{}", serde_json::to_string_pretty(&rules::all())?),
-        (_, true) => print!("{}", rules::prometheus()),
+        (true, _) => outln!("{}", serde_json::to_string_pretty(&rules::all())?),
+        (_, true) => out!("{}", rules::prometheus()),
         _ => {
             let all = rules::all();
             let rows = all.iter().map(|alarm| {
@@ -201,7 +202,7 @@ pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
                 ]
             });
             let head = ["alarm", "severity", "condition", "action"];
-            print!("{}", table::rows(&head, rows, table::width()));
+            out!("{}", table::rows(&head, rows, table::width()));
         }
     }
     Ok(())

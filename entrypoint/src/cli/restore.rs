@@ -14,6 +14,7 @@ use planner::records::{
 
 use super::args::{BackupOrLatest, Restore};
 use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
+use super::output::{errln, outln};
 use super::{print_done, user};
 use crate::backup::restore_request::{Ask, CallOff, Progress, Taken};
 use crate::config::Config;
@@ -24,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Requests or cancels a restore. With `--wait` it waits for as long as the restore takes.
 pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()> {
     let owner = args.owner.unwrap_or_else(user);
-    if args.call_off {
+    if args.cancel {
         return cancel(config, &CallOff { owner }, json).await;
     }
     let ask = Ask {
@@ -50,8 +51,8 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
     )?;
     match &taken {
         _ if json => {}
-        Taken::Job(job) => job_lines(job).iter().for_each(|line| println!("{line}")),
-        Taken::Wish(decision) => println!("{}", describe_decision(decision)),
+        Taken::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
+        Taken::Wish(decision) => outln!("{}", describe_decision(decision)),
     }
     let done = match (ask.dry_run, args.wait, &taken) {
         (true, _, _) => Some("Dry run: nothing was changed".to_owned()),
@@ -60,9 +61,9 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
         (false, false, _) => None,
     };
     if json {
-        println!("{:#}", serde_json::json!({"restore": taken, "done": done}));
+        outln!("{:#}", serde_json::json!({"restore": taken, "done": done}));
     } else if let Some(line) = done {
-        println!("{line}");
+        outln!("{line}");
     }
     Ok(())
 }
@@ -159,7 +160,7 @@ async fn wait_for_restore(config: &Config, job: Option<&Token>) -> Result<String
             Err(why) => format!("{why:#}"),
         };
         if now != last_printed {
-            eprintln!("{now}");
+            errln!("{now}");
             last_printed = now;
         }
         tokio::time::sleep(PAUSE).await;

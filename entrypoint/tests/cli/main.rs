@@ -6,7 +6,7 @@ mod golden;
 mod layers;
 
 use std::io::{Read, Write};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
 
@@ -35,6 +35,26 @@ fn run_conflicts_with_qdrants_bootstrap_variables() {
             "{message}"
         );
         assert_eq!(message.lines().count(), 1, "{message}");
+    }
+}
+
+#[test]
+fn a_closed_pipe_is_not_an_error_but_a_full_disk_is() {
+    let run = |args: &[&str], stdout: Stdio| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_entrypoint"));
+        let output = command.args(args).env_clear().stdout(stdout).output();
+        output.expect("the program under test starts")
+    };
+    for args in [["alarms", "--json"], ["completions", "bash"]] {
+        let (_, closed) = std::io::pipe().expect("a pipe");
+        let output = run(&args, closed.into());
+        assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+        assert_eq!(stderr(&output), "");
+
+        let full = std::fs::File::create("/dev/full").expect("/dev/full exists");
+        let output = run(&args, full.into());
+        assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
+        assert_eq!(stderr(&output).lines().count(), 1, "{}", stderr(&output));
     }
 }
 
