@@ -418,7 +418,7 @@ groups:
           alarm: verification_fails
         annotations:
           summary: "The most recently verified backup is corrupt."
-          description: "That backup is not used. Older backups remain usable."
+          description: "The corrupt collections are not restored from that backup. Older backups remain usable."
           action: "Check the store. The next backup writes all data again."
           runbook: docs/runbook.md#verification_fails
       - alert: QdrantStoreFails

@@ -212,7 +212,7 @@ alarms! {
         "Follow the instructions in the alarm message.";
     VerificationFails = "verification_fails", Critical,
         "The most recently verified backup is corrupt.",
-        "That backup is not used. Older backups remain usable.",
+        "The corrupt collections are not restored from that backup. Older backups remain usable.",
         "Check the store. The next backup writes all data again.";
     StoreFails = "store_fails", Warning,
         "The store cannot be read or written.",

@@ -103,7 +103,7 @@ pub fn held() -> Scene {
     scene
 }
 
-/// The data label's mark of a peer that is stopped for the claim of survivor 3.
+/// What a peer records on its disk when it stops its Qdrant so that task 3 can recover the lost quorum.
 pub fn hold() -> HoldMark {
     HoldMark {
         task: task(3),

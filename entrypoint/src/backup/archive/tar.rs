@@ -242,7 +242,7 @@ impl Reader {
             });
         }
         if directory && size != 0 {
-            let why = "is a directory with data";
+            let why = "is a directory entry with a non-zero size";
             return Err(Fault::Misplaced {
                 path: shown(&path),
                 why,

@@ -12,7 +12,7 @@ use crate::backup::{BackupStore, cluster_view};
 use crate::qdrant::metadata;
 use crate::runtime::status::SharedStatus;
 
-/// A backup whose test restore disaster recovery is waiting for.
+/// A backup that must pass a test restore before disaster recovery may use it.
 #[derive(Debug)]
 pub(super) struct Awaited {
     pub(super) backup: BackupId,

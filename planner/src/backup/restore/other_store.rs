@@ -36,8 +36,8 @@ pub fn source_store(
         let why = "it is this cluster's own store; omit --from";
         return Err(Refusal::Invalid(why.to_owned()));
     }
-    let why = "it is not a store (no identity.json); give the other cluster's ENTRYPOINT_STORE, and mount a \
-               directory on every task";
+    let why = "it is not a backup store (identity.json is missing); pass the other cluster's ENTRYPOINT_STORE to \
+               --from, and if that is a directory, mount it on every task";
     Ok(SourceStore {
         url: url.to_owned(),
         cluster: cluster.ok_or_else(|| Refusal::NotFound(why.to_owned()))?,

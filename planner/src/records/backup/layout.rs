@@ -11,7 +11,7 @@ use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::{BackupId, CollectionIndex};
 use crate::time::Utc;
 
-/// The store folder that contains all backups.
+/// The directory in the store that has one subdirectory for each backup. Its name is part of the store format.
 pub const SETS: &str = "sets";
 /// The file name of a backup's plan. The controller creates it exclusively, before any other file.
 pub const PLAN: &str = "plan.json";
