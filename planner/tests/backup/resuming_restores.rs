@@ -84,13 +84,24 @@ fn a_resumed_collection_is_not_finished_while_a_peer_may_still_load_it() {
     }
     loaded.remove(&PeerId(2));
     assert!(all_loads_ended(&view, &loaded).is_err());
-    assert_eq!(all_loads_ended(&with_dead(&[2]), &loaded), Ok(()));
+    // A frozen peer can return and finish its load as long as it is in Raft.
+    let mut view = with_dead(&[2]);
+    let refusal = all_loads_ended(&view, &loaded).unwrap_err().to_string();
+    assert!(refusal.contains("dead peer 2"), "{refusal}");
+    view.peers.remove(&PeerId(2));
+    assert_eq!(all_loads_ended(&view, &loaded), Ok(()));
 }
 
 #[test]
 fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
-    assert!(may_interrupt(&reports("new", LoadState::Running)).is_err());
-    assert_eq!(may_interrupt(&reports("new", LoadState::Loaded)), Ok(()));
+    let view = cluster();
+    assert!(may_interrupt(&view, &reports("new", LoadState::Running)).is_err());
+    let mut loaded = reports("new", LoadState::Loaded);
+    assert_eq!(may_interrupt(&view, &loaded), Ok(()));
+    // A live peer that has not reported may be loading.
+    loaded.remove(&PeerId(2));
+    assert!(may_interrupt(&view, &loaded).is_err());
+    assert_eq!(may_interrupt(&with_dead(&[2]), &loaded), Ok(()));
 }
 
 #[test]

@@ -149,7 +149,8 @@ impl<R: RestoreRecord> Restore<'_, R> {
             return Ok(());
         };
         let view = self.context.survey(&self.scope).await?;
-        replicas::may_interrupt(&self.context.load_reports(&view, &uuid).await?).map_err(|why| {
+        let reports = self.context.load_reports(&view, &uuid).await?;
+        replicas::may_interrupt(&view, &reports).map_err(|why| {
             StepError::Transient(format!("waiting to delete collection {name}: {why}"))
         })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::backup::restore::everything::{self, Holders};
+use planner::backup::restore::replicas;
 use planner::backup::restore::shard_keys::{self, KeyStep};
 use planner::ids::{PeerId, Token};
 use planner::names::{CollectionName, ShardId};
@@ -265,6 +266,10 @@ impl CollectionRestore<'_> {
                 let now = self.batch_placement(&view);
                 if now != placement {
                     (placement, last_move) = (now, observed_at);
+                }
+                // Repair removes no peer once the load has begun, so wait for that here.
+                if self.resumed.is_some() {
+                    replicas::dead_peers_are_removed(&view)?;
                 }
                 Ok(everything::replicas_are_placed(&view, name, entry)?)
             });

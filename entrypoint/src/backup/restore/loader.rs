@@ -75,13 +75,16 @@ impl LoadOrder {
     }
 }
 
+/// This task's peer id and a collection's uuid. After a quarantine, the task rejoins empty and with a new peer id.
+type LoadsKey = (PeerId, String);
+
 #[derive(Clone)]
 pub(crate) struct ReplicaLoader {
     qdrant: Client,
     control_port: u16,
     key: Option<Secret>,
-    /// By the collection's uuid. Entries stay, because each one keeps a late order from overwriting its replica.
-    loads: Arc<watch::Sender<BTreeMap<String, Loads>>>,
+    /// Entries stay, because each one keeps a late order from overwriting its replica.
+    loads: Arc<watch::Sender<BTreeMap<LoadsKey, Loads>>>,
 }
 
 impl ReplicaLoader {
@@ -101,20 +104,21 @@ impl ReplicaLoader {
             start,
             wait_for,
         } = request;
+        let key = (peer, uuid);
         if let Some(order) = start {
-            self.start(peer, &uuid, order).await?;
+            self.start(key.clone(), order).await?;
         }
         let mut updates = self.loads.subscribe();
         let ended = updates.wait_for(|all| {
-            let load = wait_for.and_then(|shard| all.get(&uuid)?.get(&shard));
+            let load = wait_for.and_then(|shard| all.get(&key)?.get(&shard));
             load.is_none_or(|load| load.state != LoadState::Running)
         });
         // After a timeout the response reports the load as running.
         drop(tokio::time::timeout(LONG_POLL, ended).await);
-        Ok(self.loads.borrow().get(&uuid).cloned().unwrap_or_default())
+        Ok(self.loads.borrow().get(&key).cloned().unwrap_or_default())
     }
 
-    async fn start(&self, peer: PeerId, uuid: &str, order: LoadOrder) -> Result<()> {
+    async fn start(&self, key: LoadsKey, order: LoadOrder) -> Result<()> {
         // Anything else could change the host of the URL to which Qdrant sends the API key.
         ensure!(
             order.file.starts_with("/v1/"),
@@ -125,9 +129,9 @@ impl ReplicaLoader {
             bail!("Qdrant is not in cluster mode");
         };
         replicas::may_load(order.term, info.raft.term)?;
-        let control_port = SocketAddr::new(host_of_peer(&info, peer)?, self.control_port);
+        let control_port = SocketAddr::new(host_of_peer(&info, key.0)?, self.control_port);
         let is_new = self.loads.send_if_modified(|all| {
-            let loads = all.entry(uuid.to_owned()).or_default();
+            let loads = all.entry(key.clone()).or_default();
             let state = loads.get(&order.shard).map(|load| &load.state);
             let is_new = matches!(state, None | Some(LoadState::Failed(_)));
             if is_new {
@@ -137,14 +141,14 @@ impl ReplicaLoader {
             is_new
         });
         if is_new {
-            let (loader, uuid) = (self.clone(), uuid.to_owned());
+            let loader = self.clone();
             tokio::spawn(async move {
                 let state = order
                     .run(&loader.qdrant, control_port, loader.key.as_ref())
                     .await;
                 let file = order.file;
                 loader.loads.send_modify(|all| {
-                    let loads = all.entry(uuid).or_default();
+                    let loads = all.entry(key).or_default();
                     loads.insert(order.shard, Load { file, state });
                 });
             });
@@ -227,6 +231,12 @@ mod tests {
         assert_eq!(order(&loader, 6, true).await, LoadState::Loaded);
         assert_eq!(order(&loader, 7, false).await, LoadState::Loaded);
         assert_eq!(calls.load(Ordering::Relaxed), 2);
+        let after_rejoining = LoadRequest {
+            peer: PeerId(2),
+            start: None,
+            ..request(7, "/v1/f", false)
+        };
+        assert!(loader.handle(after_rejoining).await.unwrap().is_empty());
     }
 
     #[tokio::test]

@@ -85,42 +85,58 @@ fn is_gone(view: &ClusterView, peer: PeerId) -> bool {
         .is_none_or(|liveness| liveness.is_dead())
 }
 
-/// Checks that no live peer can still overwrite or add a replica of a resumed collection. An earlier controller may
-/// have ordered a load on a peer that no longer holds the shard.
+/// Checks that no dead peer is still in Raft. A dead peer may only be frozen or partitioned. If its load ends after it
+/// returns, Qdrant makes that replica Active although it lacks all writes since the restore.
 ///
 /// # Errors
-/// The peer that has not reported, or whose load has not ended.
+/// The dead peer that repair has not removed yet.
+pub fn dead_peers_are_removed(view: &ClusterView) -> Result<(), Obstacle> {
+    match view.peers.keys().find(|peer| view.dead(**peer)) {
+        Some(peer) => Err(format!("dead peer {peer} has not been removed from Raft yet").into()),
+        None => Ok(()),
+    }
+}
+
+/// Checks that no peer can still overwrite or add a replica of a resumed collection. An earlier controller may have
+/// ordered a load on a peer that no longer holds the shard.
+///
+/// # Errors
+/// The peer that is dead, has not reported, or whose load has not ended.
 pub fn all_loads_ended(
     view: &ClusterView,
     reports: &BTreeMap<PeerId, Loads>,
 ) -> Result<(), Obstacle> {
-    // Repair cannot remove a dead peer while replicas are being restored, so waiting for its report would never end.
-    for peer in view.peers.keys().filter(|peer| !is_gone(view, **peer)) {
-        let loads = reports.get(peer);
-        let loads = loads.ok_or_else(|| format!("peer {peer} has not reported its loads"))?;
-        for (shard, load) in loads {
-            if matches!(load.state, LoadState::Running | LoadState::Unknown(_)) {
-                return Err(format!("peer {peer} may still be loading shard {shard}").into());
-            }
-        }
-    }
-    Ok(())
+    dead_peers_are_removed(view)?;
+    no_live_peer_loads(view, reports, |state| {
+        matches!(state, LoadState::Running | LoadState::Unknown(_))
+    })
 }
 
 /// Checks that a half-restored collection can be deleted now, because no peer is still loading a replica. Qdrant stops
 /// applying the Raft log until the snapshot recoveries of a deleted collection have ended.
 ///
 /// # Errors
-/// The peer that is still loading.
-pub fn may_interrupt(reports: &BTreeMap<PeerId, Loads>) -> Result<(), Obstacle> {
-    let is_running = |load: &Load| load.state == LoadState::Running;
-    match reports
-        .iter()
-        .find(|(_, loads)| loads.values().any(is_running))
-    {
-        Some((peer, _)) => Err(format!("peer {peer} is still loading a replica").into()),
-        None => Ok(()),
+/// The live peer that has not reported, or is still loading.
+pub fn may_interrupt(
+    view: &ClusterView,
+    reports: &BTreeMap<PeerId, Loads>,
+) -> Result<(), Obstacle> {
+    no_live_peer_loads(view, reports, |state| *state == LoadState::Running)
+}
+
+fn no_live_peer_loads(
+    view: &ClusterView,
+    reports: &BTreeMap<PeerId, Loads>,
+    is_loading: fn(&LoadState) -> bool,
+) -> Result<(), Obstacle> {
+    for peer in view.peers.keys().filter(|peer| !view.dead(**peer)) {
+        let loads = reports.get(peer);
+        let loads = loads.ok_or_else(|| format!("peer {peer} has not reported its loads"))?;
+        if let Some((shard, _)) = loads.iter().find(|(_, load)| is_loading(&load.state)) {
+            return Err(format!("peer {peer} may still be loading shard {shard}").into());
+        }
     }
+    Ok(())
 }
 
 /// Checks that a task in Raft term `current` may start restoring a replica on an order issued in term `ordered`.
