@@ -41,7 +41,8 @@ pub(crate) fn entrypoint() -> Result<PathBuf> {
         .with_context(|| format!("{RELEASED}={}", Path::new(&named).display()))
 }
 
-/// The released image: its entrypoint and, if configured and a real Qdrant is under test, the older Qdrant.
+/// Returns the task definition change that runs the released entrypoint. It also selects the older Qdrant, if one is
+/// configured and a real Qdrant is under test.
 ///
 /// # Errors
 /// When either binary cannot be found.

@@ -103,7 +103,8 @@ const POLICY: Policy = Policy {
 };
 
 impl Setup {
-    /// Selects the first release's backup format, in which each backup has its own files to corrupt or inspect.
+    /// Selects the archive backup format of the first release. Each backup then has its own files, which a case can
+    /// corrupt or inspect.
     pub(crate) fn archives(&mut self) {
         self.env
             .push(("ENTRYPOINT_BACKUP_FORMAT", "archives".to_owned()));

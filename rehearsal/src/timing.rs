@@ -61,8 +61,8 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(crate) const GRACE: Duration = Duration::from_secs(3600);
 /// The scheduler's polling interval when nothing wakes it earlier.
 pub(crate) const SCHEDULE: Duration = Duration::from_millis(100);
-/// One minute of task scale-in protection. Not shortened, because tasks track its expiry on their own clocks. Scenarios
-/// request one minute at a time.
+/// One minute, the unit of task scale-in protection. It is not shortened, because tasks track the expiry on their own
+/// clocks. Scenarios request one minute at a time.
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The observer's sampling interval.
 pub(crate) const LOOK: Duration = Duration::from_millis(50);

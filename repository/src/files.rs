@@ -37,7 +37,7 @@ impl Kind {
         }
     }
 
-    /// The folder that holds all files of this kind, relative to the repository root.
+    /// The directory that holds all files of this kind, relative to the repository root.
     #[must_use]
     pub const fn folder(self) -> &'static str {
         match self {
@@ -86,7 +86,7 @@ pub trait Files: Send + Sync + 'static {
     /// Any backend error.
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault>;
 
-    /// Lists the packs whose ID starts with this byte, which share a folder, with their sizes. The default returns
+    /// Lists the packs whose ID starts with this byte, which share a directory, with their sizes. The default returns
     /// `None`, meaning that the backend can only list all packs at once.
     ///
     /// # Errors

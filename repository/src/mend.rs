@@ -8,9 +8,9 @@ use super::key::{NO_ID, new_config};
 use super::pack::{Packed, read_contents};
 use super::{Error, Id, Kind, Repository};
 
-/// Up to this many packs, one full listing is cheaper than listing each of the 256 pack folders.
+/// Up to this many packs, one full listing is cheaper than listing each of the 256 pack directories.
 const FEW_PACKS: usize = 4096;
-/// The maximum number of folders listed concurrently.
+/// The maximum number of directories listed concurrently.
 const LISTINGS: usize = 16;
 
 impl Repository {
@@ -60,7 +60,8 @@ impl Repository {
         Ok(lost)
     }
 
-    /// Finds suspect packs by listing folders concurrently. Returns `None` if the store cannot list single folders.
+    /// Finds missing or truncated packs by listing the pack directories concurrently. Returns `None` if the store
+    /// cannot list a single directory.
     fn suspects_by_folder(&self, ends: &[(Id, u64)]) -> Result<Option<Vec<(Id, u64)>>, Error> {
         let mut folders: BTreeMap<u8, Vec<(Id, u64)>> = BTreeMap::new();
         for &(pack @ Id([folder, ..]), end) in ends {

@@ -1,4 +1,4 @@
-//! restic snapshots, each of which references a self-describing tree of folders and files.
+//! restic snapshots, each of which references a self-describing tree of directories and files.
 
 use std::sync::Arc;
 
@@ -36,9 +36,9 @@ pub(crate) struct Record {
 pub enum Node {
     /// A small file, with its name and contents.
     File(String, Vec<u8>),
-    /// A folder, with its name and children.
+    /// A directory, with its name and children.
     Folder(String, Vec<Node>),
-    /// A named folder whose tree was created by [`super::Writer::finish`].
+    /// A named directory whose tree was created by [`super::Writer::finish`].
     Written(String, Id),
 }
 

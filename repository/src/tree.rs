@@ -1,4 +1,4 @@
-//! restic trees: chunks that list the files and subfolders of a folder.
+//! restic trees: chunks that list the files and subdirectories of a directory.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,13 +6,13 @@ use super::pack::Of;
 use super::packer::Packer;
 use super::{Error, Id, Repository};
 
-/// A folder listing. restic requires the entries to be sorted by name.
+/// A directory listing. restic requires the entries to be sorted by name.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tree {
     pub(crate) nodes: Vec<Entry>,
 }
 
-/// A file or subfolder in a tree.
+/// A file or subdirectory in a tree.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     name: String,
@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     /// The chunks of a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) content: Option<Vec<Id>>,
-    /// The ID of a subfolder's tree.
+    /// The ID of a subdirectory's tree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subtree: Option<Id>,
 }

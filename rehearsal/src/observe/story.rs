@@ -1,4 +1,4 @@
-//! The history of a run, from which reports are drawn: phases, milestones, and changes of leader and generation.
+//! The history of a run, on which reports are based: phases, milestones, and changes of leader and generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,7 +19,7 @@ use crate::verdict::copies::Watch;
 /// The faults that a scenario has injected, and their effects.
 #[derive(Debug, Default)]
 pub(crate) struct Harm {
-    /// Tasks that were killed, or paused and are not repaired yet.
+    /// Tasks that were killed or paused, until the cluster has been repaired.
     pub tasks: BTreeSet<usize>,
     /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
     pub deactivated: usize,

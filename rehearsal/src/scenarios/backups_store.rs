@@ -60,7 +60,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// The duration of a store outage. It spans several backup intervals and exceeds the store timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
-/// Orphaned partial files are deleted by the first backup after they are four backup intervals old.
+/// Time limit for deleting orphaned partial files. A backup deletes them once they are four backup intervals old.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn setup(setup: &mut Setup) {

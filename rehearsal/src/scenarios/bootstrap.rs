@@ -127,7 +127,7 @@ async fn before_claim(world: &World) -> Result<(), Failure> {
         })
         .await?;
     let only = world.leader()?;
-    // The task may claim at any moment now. It only has to die before the generation has formed.
+    // The task may be about to claim generation 1. The test only requires that it dies before the cluster forms.
     world.kill(&only, "the only candidate").await?;
     if world.efs.formed(1) {
         return Err(Failure::missed("the time before the claim"));
@@ -222,8 +222,8 @@ async fn mid_join(world: &World) -> Result<(), Failure> {
     settled(world).await
 }
 
-/// All tasks die, and an unrelated HTTP server takes the first node's address, which both a claim and
-/// a heartbeat record name. The server must neither block the recovery nor receive the API key.
+/// All tasks die, and an unrelated HTTP server takes over the first node's address, which is still recorded in the
+/// store. The server must neither block the recovery nor receive the API key.
 async fn address_taken(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let (first_node, tasks) = (world.founder()?, world.ecs.running());
@@ -296,8 +296,8 @@ async fn claimant(world: &World) -> Result<Arc<Task>, Failure> {
         .await
 }
 
-/// Checks that a claim is abandoned when its task freezes for longer than the claim timeout, that no other task
-/// bootstraps meanwhile, and that only one cluster forms after the task resumes.
+/// Checks that a task loses its claim to bootstrap when it freezes for longer than the claim timeout, that no other
+/// task bootstraps meanwhile, and that only one cluster forms after the task resumes.
 pub(super) const FOUNDER_SLEEPS: Scenario = Scenario {
     name: "founder-sleeps",
     about: "the bootstrap node freezes for longer than the claim timeout, then resumes",

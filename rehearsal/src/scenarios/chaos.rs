@@ -57,7 +57,7 @@ fn setup(setup: &mut Setup) {
     ];
     // Allow the events that a returning node logs when it learns that it was removed.
     setup.allowed.events.extend(super::returns::EVENTS);
-    // Faults and deleted collections interrupt backups. The restore after each fault checks the result.
+    // Faults and collection deletions interrupt backups. Test restores check that the backups are still correct.
     setup.allowed.events.extend([
         "set.kept",
         "set.missed",
@@ -69,7 +69,7 @@ fn setup(setup: &mut Setup) {
         "restore.asked",
         "restore.done",
     ]);
-    // Clients create and delete points while a backup is taken, so the counts before and after it
-    // do not bound its content. The restored points are compared one by one.
+    // Clients create and delete points during a backup, so its point count may be outside the range of the counts taken
+    // before and after it. The restored points are compared one by one instead.
     setup.allowed.events.push("restore.counts");
 }

@@ -181,12 +181,13 @@ async fn request_backup(world: &World) -> Result<Backup, Failure> {
             backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
         })
     };
-    // In scenarios with many collections, `--times` is their number.
+    // Scenarios with many collections take the collection count from `--times`, so scale the timeout with it.
     let timeout = TIMEOUT + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
     world.aim("an on-demand backup", timeout, finished).await
 }
 
-/// Checks that scratch directories are cleaned up. Only the task that is running a test restore may have one.
+/// Checks that test restores delete their temporary directories. Only the task that is running one may have such a
+/// directory.
 fn scratch_is_cleaned_up(world: &World) -> Result<(), Failure> {
     let left = world.ecs.running();
     let left = left

@@ -49,7 +49,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |same| {
                 setup(same);
                 same.allowed.events.push("requorum.*");
-                // No ECS stop timeout applies here, so the task can be given longer.
+                // No ECS stop timeout applies here, so the task can have more time to shut down.
                 same.env.push(("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()));
             },
             run: |world| Box::pin(same_disk(world)),

@@ -114,7 +114,8 @@ fn each_was_replaced_once(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Scales in from nine tasks to three. ECS renews no protection meanwhile, and the first drain takes a simulated day.
+/// Scales in from nine tasks to three. ECS does not renew task protection meanwhile, and the first drain takes a
+/// simulated day.
 async fn slow_scale_in(world: &World) -> Result<(), Failure> {
     let points = begin_with(
         world,

@@ -70,7 +70,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         std::fs::write(file, seen.text()).context("record the interface")?;
         return end(world, points).await;
     }
-    // Some fields exist only after the next iteration of a loop.
+    // Some fields appear only after the entrypoint's next periodic update, so keep collecting.
     let (mut samples, began) = (world.observer.samples(), std::time::Instant::now());
     loop {
         let missing: Vec<_> = RECORDED
@@ -88,7 +88,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Holds each field twice: by name alone, and with its type unless the value is null.
+/// The observed fields. Each is stored twice: by name alone and, unless its value is null, with its type.
 #[derive(Default)]
 struct Fields(BTreeSet<String>);
 
@@ -178,7 +178,7 @@ impl Fields {
         self.0.extend(kind.map(|kind| format!("{path}: {kind}")));
     }
 
-    /// Formats the fields, omitting lines that a longer line implies.
+    /// Formats the fields one per line, omitting any that a more specific line already covers.
     fn text(&self) -> String {
         let implied = |line: &String| {
             let longer = [

@@ -135,7 +135,7 @@ pub(super) const CONTROLLER_DIES_MID_PLAN: Scenario = Scenario {
     ],
 };
 
-/// Whether repair has begun, given the dead peer.
+/// A predicate for whether the repair has begun. The second argument is the dead peer's id.
 type Begun = fn(&Look, u64) -> bool;
 
 /// Whether the dead peer's replica has been dropped, or the peer has been removed.

@@ -231,7 +231,7 @@ async fn newest_is_bad(
     restored(world, points, since, from).await
 }
 
-/// The incomplete collection must be restored from the previous backup, without operator action.
+/// A collection that is incomplete in the newest backup must be restored automatically from the previous one.
 async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     // A backup needs at least one complete collection to be usable, so add a second collection.
@@ -256,8 +256,8 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
 /// The new Qdrant nodes accept only one collection. It must be served, and an alarm must name the other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    // Create the second collection directly, or the harness would expect it to be restored. A replica on every task
-    // avoids any moves.
+    // Create the second collection directly, or the harness would expect it to be restored. Put a replica on every
+    // task, so that none has to be moved.
     let host = world.leader()?.address.to_string();
     let weight = Weight {
         dimensions: 4,

@@ -67,7 +67,7 @@ mod prelude {
     pub(super) use crate::verdict::Failure;
     pub(super) use crate::world::World;
 
-    /// Builds a [`Case`] from a name, a setup function, an async function and any arguments that follow the world.
+    /// Builds a [`Case`] from a name, a setup function, an async test function and any extra arguments for it.
     macro_rules! case {
         ($name:literal, $setup:expr, $run:ident $(, $argument:expr)*) => {
             Case {

@@ -67,8 +67,8 @@ async fn create(direct: &Direct, host: &str, name: &str, random: &mut StdRng) ->
     direct.change(host, name, &part("change")).await
 }
 
-/// Reads the settings and then the points of each collection. To read the points it disables strict mode, and
-/// `prevent_unoptimized`, under which Qdrant sometimes hides points.
+/// Reads the settings and then the points of each collection. Before reading the points, it disables strict mode and
+/// `prevent_unoptimized`, which can make Qdrant hide points.
 async fn everything(
     world: &World,
     direct: &Direct,

@@ -83,7 +83,7 @@ fn host(world: &World) -> Result<String, Failure> {
     Ok(world.leader()?.address.to_string())
 }
 
-/// A collection with a replica on every task, and ten points.
+/// Creates a collection with a replica on every task, and writes ten points to it.
 async fn create(world: &World, direct: &Direct, name: &str, shards: usize) -> Result<(), Failure> {
     direct
         .create(&host(world)?, name, WEIGHT, shards, world.size())
@@ -116,7 +116,7 @@ fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// A replicated store has the newest manifest but not yet its data.
+/// Restores from a partially replicated store, which has the newest backup's manifest but not its data.
 async fn torn(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     let names = ["c0", "c1", "c2", "c3"];
@@ -173,7 +173,7 @@ async fn torn(world: &World) -> Result<(), Failure> {
         .await
 }
 
-/// A replicated store has kept 44 days of empty backup folders.
+/// Restores from a replicated store that has accumulated 44 days of empty backup directories.
 async fn many_folders(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "c", 1).await?;
@@ -187,7 +187,7 @@ async fn many_folders(world: &World) -> Result<(), Failure> {
     holds(world, &direct, "c", 10).await
 }
 
-/// One shard key per day, of which the last two are kept. An update after the restore must find its point.
+/// Creates one shard key per day and keeps the last two. After a restore, an update must reach the existing point.
 async fn daily_keys(world: &World) -> Result<(), Failure> {
     const DAYS: u64 = 12;
     let (direct, at) = (begin(world).await?, host(world)?);
@@ -279,7 +279,8 @@ async fn twice(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// The longest name that Qdrant accepts is backed up, restored in both ways, and transferred to a new task.
+/// A collection with the longest name that Qdrant accepts can be backed up, restored by disaster recovery and manually,
+/// and transferred to a new task.
 async fn long_name(world: &World) -> Result<(), Failure> {
     let (direct, name) = (begin(world).await?, "n".repeat(255));
     create(world, &direct, &name, 1).await?;

@@ -132,7 +132,7 @@ async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failu
     Ok(())
 }
 
-/// A version's names for the backup command and the backup interval variable.
+/// The names that one entrypoint version uses for the backup command and the backup interval variable.
 #[derive(Clone, Copy)]
 struct Names {
     command: &'static str,

@@ -73,7 +73,7 @@ pub(super) fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(events);
 }
 
-/// A cluster under write load, with a backup of the writes acknowledged before it.
+/// A cluster under write load, one of its backups, and the writes acknowledged before that backup.
 pub(super) struct Begun {
     pub(super) points: Points,
     pub(super) then: BTreeMap<u64, u64>,
@@ -268,7 +268,7 @@ async fn called_off(world: &World) -> Result<(), Failure> {
             there,
         ));
     }
-    // Any task accepts the next request once it has seen this job end.
+    // A task accepts the next restore request only after it has seen this job end, so wait for all of them.
     for task in world.ecs.running() {
         read_by(world, &task, &job).await?;
     }
@@ -330,7 +330,7 @@ pub(super) async fn at_work(world: &World, steps: &[&str]) -> Result<Arc<Task>, 
 }
 
 /// Checks that every replica of the restored collection has the writes acknowledged before the backup was planned, and
-/// that the restore mark is gone.
+/// that the collection's metadata no longer marks it as being restored.
 pub(super) async fn restored(
     world: &World,
     points: &Points,

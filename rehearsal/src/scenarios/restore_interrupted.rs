@@ -25,7 +25,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "formed",
             setup: |alone| {
                 lose_everything::setup(alone);
-                // No task has joined yet, so this generation is lost too and the joining tasks start over.
+                // The bootstrap task dies before any other joins, so a third generation must be bootstrapped.
                 alone.generations = 3;
                 alone.allowed.events.push("qdrant.killed");
             },
@@ -66,13 +66,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// Extra collections, so that each step lasts long enough to be observed.
 const MORE: usize = 7;
-/// Three tasks are replaced meanwhile, one after the other.
+/// Time limit for the restore. It allows for three tasks to be replaced, one after the other.
 const LONGEST: Duration = Duration::from_secs(240);
 
 /// The kill order: the bootstrap task while it is still the first controller, then another member, then the current
 /// controller if the first two are replaced before the restore finishes.
 const VICTIMS: [Victim; 3] = [Victim::Founder, Victim::Member, Victim::Controller];
-/// How many of them can be dead at once without losing quorum.
+/// How many of the victims can be dead at once without losing quorum.
 const AT_ONCE: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +119,7 @@ fn slow_store(setup: &mut Setup) {
         .extend(["restore.done", "peer.gone", "heal.failed", "set.not_lent"]);
 }
 
-/// The controller dies while replicas are being loaded. The surviving tasks load none of theirs a second time.
+/// The controller dies while replicas are being restored. The surviving tasks must not restore any replica twice.
 async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
     const SHARDS: usize = 12;
     const POINTS: u64 = 240;
@@ -209,7 +209,7 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Kills tasks while any collection is at this step.
+/// Kills tasks while the restore of any collection is at this step.
 async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     let points = begin(world).await?;
     let since = world.timeline.now();
@@ -226,7 +226,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
         if number >= AT_ONCE {
             replaced(world).await?;
         }
-        // A successor does not repeat a step that is finished.
+        // A new controller does not repeat a finished step, so the restore may end without reaching it again.
         let controller = match number {
             0 => Some(at_work(world, &[step]).await?),
             _ => at_work_or_over(world, step).await?,
@@ -265,7 +265,8 @@ async fn gone(world: &World, dead: &Arc<Task>) -> Result<(), Failure> {
     world.aim(what, RESTORED, || (!seen()).then_some(())).await
 }
 
-/// The controller once it is at this step, or `None` once the restore has finished and all tasks are ready.
+/// Waits until the restore is at this step and returns the controller's task. Returns `None` if the restore finishes
+/// first and all tasks are ready.
 async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>, Failure> {
     let size = world.size();
     let there = || {
@@ -286,7 +287,7 @@ async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>,
         .await
 }
 
-/// Waits until replacements vote instead of the dead tasks, because three dead voters would be half of all.
+/// Waits until the dead voters have been replaced, because a third dead voter would cost the quorum.
 async fn replaced(world: &World) -> Result<(), Failure> {
     let size = world.size();
     world

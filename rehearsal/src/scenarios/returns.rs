@@ -108,8 +108,8 @@ async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), F
             .kill_all(&victims, "while other tasks are unreachable")
             .await?;
     }
-    // An absent task that reaches the store stays a voter. With a zone absent and one task killed there is then no
-    // quorum, so no repair is expected until the absent tasks return.
+    // A partitioned task that can still reach the store remains a voter. If a whole zone is unreachable and another
+    // task is killed, there is no quorum, so no repair is expected until the zone returns.
     if (away.len() + usize::from(kill)) * 2 < world.size() {
         let since = world.timeline.now();
         world

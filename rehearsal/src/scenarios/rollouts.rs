@@ -123,7 +123,7 @@ fn failing(world: &mut Setup) {
 fn unready(world: &mut Setup) {
     setup(world, 100, 117);
     world.policy.rollback.unready = Some(UNREADY);
-    // The program that replaces Qdrant reports no version.
+    // The broken revision runs `/bin/false` instead of Qdrant, so it reports no version.
     world.allowed.events.push("qdrant.build");
 }
 

@@ -37,7 +37,7 @@ async fn up(world: &World) -> Result<(), Failure> {
 }
 
 async fn grown(world: &World) -> Result<super::repairing::Points, Failure> {
-    // One replica per task of the larger cluster, so that each new task must get one.
+    // Create as many replicas as there are tasks after the scale-out, so that each new task must get one.
     let more = world.size() * 3 / 2;
     let wanted = Wanted {
         shards: more / 3,

@@ -55,7 +55,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// No delay between the SIGTERMs of two tasks, so that all stop at once.
 const AT_ONCE: Duration = Duration::ZERO;
-/// A delay between SIGTERMs so short that the previous task is still handing over when the next gets its signal.
+/// A delay between SIGTERMs so short that one task is still draining when the next gets its signal.
 const STAGGER: Duration = Duration::from_millis(700);
 
 /// Time limit for all tasks to exit. Unrenewed protection lasts a minute, and a task may use its whole stop timeout.
@@ -82,7 +82,7 @@ fn setup_back(back: &mut Setup) {
         // Scaling to zero and losing the cluster both raise an alarm.
         "alarm",
         "set.missed",
-        // A task that has just handed over may still be listed as a peer.
+        // A task that has just been drained may still be listed as a peer.
         "set.last_absent",
         // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",

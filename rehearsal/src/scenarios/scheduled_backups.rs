@@ -54,23 +54,23 @@ fn frequent_backups(setup: &mut Setup) {
         "set.missed",
         // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
-        // A backup may start while the new collection's replicas are still moving between zones, and lose its source.
-        // The cases check separately that backups succeed.
+        // A backup may start while the new collection's replicas are still moving between zones, and lose the replica
+        // that it is reading. The cases check separately that backups succeed.
         "set.given_up",
         "set.part_failed",
-        // A backup also loses a source whose store operation times out.
+        // A task also fails to back up its shard if a store operation times out.
         "set.not_taken",
     ];
     setup.allowed.events.extend(events);
 }
 
-/// Frequent backups, for cases that may kill a backup source.
+/// Sets up frequent backups, for cases that may kill a task while it is backing up a shard.
 pub(super) fn frequent_backups_with_faults(setup: &mut Setup) {
     frequent_backups(setup);
     setup.allowed.events.push("set.not_taken");
 }
 
-/// Hourly backups, for cases that may kill a backup source.
+/// Sets up hourly backups, for cases that may kill a task while it is backing up a shard.
 fn hourly_backups_with_faults(setup: &mut Setup) {
     frequent_backups_with_faults(setup);
     for (name, value) in &mut setup.env {
@@ -139,7 +139,7 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     let since = first.id;
     let begun = || {
         let all = backups::all(world).ok()?;
-        // Wait for the plan, not just the folder: a controller that dies before writing the plan leaves no backup.
+        // Wait for the backup's plan file, not just its directory: without a plan, there is no backup to resume.
         let newer = all
             .into_iter()
             .find(|backup| backup.id > since && backup.plan.is_some())?;

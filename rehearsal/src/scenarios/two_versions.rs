@@ -47,7 +47,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// The variable that selects the Qdrant binary.
 const BINARY: &str = "ENTRYPOINT_QDRANT_BIN";
-/// Time limit for the loss timeout, the bootstrap, a test restore of every file, and the restore itself.
+/// Time limit for disaster recovery: the loss timeout, the bootstrap, a test restore of every file, and the restore.
 const TRIED_AND_RESTORED: Duration = Duration::from_secs(150);
 
 /// Warnings that backups and restores may log while tasks are replaced.
@@ -167,7 +167,8 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Takes a complete backup and checks that it names the Qdrant `by`. Also returns the writes acknowledged before it.
+/// Takes a complete backup and checks that it records the Qdrant version of `by`. Also returns the writes acknowledged
+/// before it.
 async fn backup(
     world: &World,
     points: &Points,

@@ -49,7 +49,7 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(events);
 }
 
-/// For cases that damage a file which only a real Qdrant has.
+/// The setup for cases that damage a file which only a real Qdrant has.
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;

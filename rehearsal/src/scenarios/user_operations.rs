@@ -134,7 +134,7 @@ impl<'w> User<'w> {
     }
 }
 
-/// Checks that the task logged the stand-in's fault. Skipped for a real Qdrant, which may be patched.
+/// Checks that the task logged the bug that the stand-in simulates. Skipped for a real Qdrant, which may be patched.
 fn noticed(world: &World, task: &Task, fault: &str) -> Result<(), Failure> {
     let log = std::fs::read_to_string(&task.log).context("read a task's log")?;
     match !world.qdrant.standin || log.contains(fault) {
@@ -183,7 +183,7 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
         let both = views.any(|collection| collection.shards.len() == 2);
         both.then_some(()).context("no node has both shard keys")
     };
-    // The request blocks on the frozen node, or on the node that it deadlocks, so watch for the key instead.
+    // The request hangs on the frozen node or a deadlocked one, so poll for the shard key instead of awaiting it.
     let created = async {
         tokio::select! {
             Err(error) = create("b") => Err(error.into()),
@@ -197,7 +197,8 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
     noticed(world, &user.source, "stopped applying Raft entries")
 }
 
-/// The controller raises the replication factor only after a snapshot recovery has ended; here its download fails.
+/// The controller raises the replication factor only after a snapshot recovery has ended. In this case the recovery
+/// ends with a failed download.
 async fn recovery(world: &World) -> Result<(), Failure> {
     let user = User::new(world).await?;
     let single = NewCollection {

@@ -1,4 +1,4 @@
-//! Chooses the tasks that a fault hits, from the seed.
+//! Chooses the tasks to inject a fault into. The random seed determines the choice.
 
 use super::prelude::*;
 

@@ -38,7 +38,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// Time limit for a fault to show in the metrics.
 const METRIC_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for a canary on six nodes, in seconds.
+/// Time limit for a canary test on six nodes, in seconds.
 const CANARY: f64 = 2.0;
 /// A user's collection with a canary-like name. It must be repaired like any other.
 const LIKE_A_CANARY: &str = "entrypoint-canary-00000000000000aa";
@@ -78,7 +78,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         )
         .await?;
     canary(world).await?;
-    // A patched Qdrant does not list canaries.
+    // A patched Qdrant omits canary collections from its list, so query this one by name.
     let exists = direct
         .get(&host, &format!("/collections/{LEFT_OVER}/exists"))
         .await?;

@@ -132,7 +132,7 @@ impl Disk {
         Ok(log)
     }
 
-    /// Writes the Raft log from index `first` on, replacing those entries in the file, which has `held` entries.
+    /// Saves the Raft log from index `first` on, overwriting old entries. `held` is the file's entry count.
     pub(crate) fn save_log(&mut self, log: &[Entry], first: u64, held: u64) -> io::Result<()> {
         if first <= held {
             self.log = None;

@@ -77,7 +77,7 @@ impl Health {
         }
     }
 
-    /// The highest commit index among some other peers, ignoring failures. `None` if there are no other peers.
+    /// The highest commit index among the first peers to respond. `None` if there are no other peers.
     async fn cluster_commit(&self, node: &Arc<Node>, one: bool) -> Option<u64> {
         self.polled.notified().await;
         let members = members(node);

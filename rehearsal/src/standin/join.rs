@@ -172,7 +172,7 @@ pub(crate) async fn admit(node: &Arc<Node>, request: JoinRequest) -> Result<Join
             let why = format!("Failed to add peer after consensus: {uri}");
             return Err(ApiError::service(why));
         }
-        // A new peer starts replaying the log with the first peer as the only voter.
+        // Always list the first peer, even if it was removed: a new peer replays the log with it as the only voter.
         all_peers
             .entry(inner.first_voter)
             .or_insert_with(|| "/".into());

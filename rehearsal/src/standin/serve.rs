@@ -141,8 +141,8 @@ async fn wait(mut stopping: watch::Receiver<bool>) {
     let _ended = stopping.wait_for(|stop| *stop).await;
 }
 
-/// A sole voter elects itself immediately, and the first peer records itself in the log (upstream consensus.rs:590-597,
-/// 875-931).
+/// A sole voter elects itself immediately. The first peer then adds itself as a voter to the Raft log (upstream
+/// consensus.rs:590-597, 875-931).
 fn lead_alone(node: &Arc<Node>) {
     node.change(|inner| inner.raft.campaign());
     node.change(|inner| {

@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     pub http_port: u16,
     /// gRPC port; connections are accepted and closed.
     pub grpc_port: u16,
-    /// Port between peers.
+    /// Peer-to-peer port.
     pub p2p_port: u16,
     /// The API key for clients, also sent to peers.
     pub api_key: Option<String>,

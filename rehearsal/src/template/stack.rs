@@ -40,7 +40,7 @@ pub(crate) struct Secret {
     pub copied: bool,
 }
 
-/// What stopping tasks lose when their stack is deleted.
+/// The connectivity and resources that tasks lose while they are stopping because their stack is being deleted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Deletion {
     /// Ports on which tasks can no longer connect to each other.

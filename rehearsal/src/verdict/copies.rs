@@ -158,7 +158,7 @@ impl Watch {
                     None if before.len() > first && active.len() >= first => {}
                     None => {
                         let moved = moves.keys().find(|moved| moved.from == *peer);
-                        // Qdrant reads its local replica's state first, so that state may lag behind a finished move.
+                        // Qdrant reads its local replica's state first, so that state may predate a finished move.
                         let own = self.peers.get(&task).copied();
                         let arrives = |own: &u64| {
                             let state = copies.get(own).map(|copy| copy.state.as_str());
@@ -236,7 +236,7 @@ mod tests {
     use crate::observe::copies::Copy;
     use crate::observe::sample::Raft;
 
-    /// One task's view of shard 0 of `c`: peers with their states, and transfers.
+    /// Builds one task's view of shard 0 of collection `c` from its replica states and transfers.
     fn look(copies: &[(u64, &str)], transfers: &[(u64, u64, bool)]) -> Look {
         let copy = |state: &str| Copy {
             state: state.into(),

@@ -148,7 +148,7 @@ pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(
     over_tasks(&zones, &all).context("all collections")
 }
 
-/// Checks that no zone has two more replicas than another zone that has a free task.
+/// Checks that a shard's replica counts per zone differ by at most one, unless the smaller zone has no free task.
 fn over_zones<'a>(
     zones: &BTreeMap<&str, BTreeSet<u64>>,
     holders: impl Iterator<Item = &'a u64>,
@@ -167,7 +167,7 @@ fn over_zones<'a>(
     Ok(())
 }
 
-/// Checks that no task has two more replicas than another task in its zone.
+/// Checks that the replica counts of the tasks in each zone differ by at most one.
 fn over_tasks(zones: &BTreeMap<&str, BTreeSet<u64>>, loads: &BTreeMap<u64, usize>) -> Result<()> {
     for (zone, peers) in zones {
         let here = peers

@@ -161,8 +161,8 @@ impl Backup {
             .context("the plan is newer than the manifest")
     }
 
-    /// The bytes that the running tasks read from Qdrant and added to the repository for this backup, each as a
-    /// percentage of its size.
+    /// Returns how much data the running tasks read from Qdrant for this backup, and how much they added to the
+    /// repository, as percentages of the backup's size.
     ///
     /// # Errors
     /// When the tasks' logs have no `set.added` event for this backup.

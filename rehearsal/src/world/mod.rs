@@ -144,7 +144,7 @@ impl World {
     /// Builds an environment with no tasks running.
     ///
     /// # Errors
-    /// An address is in use, a folder cannot be created, or FUSE is required but unavailable.
+    /// An address is in use, a directory cannot be created, or FUSE is required but unavailable.
     pub(crate) async fn build(plan: &Plan, setup: Setup) -> Result<Self> {
         let mut folder = tempfile::Builder::new()
             .prefix("rehearsal-")
@@ -213,7 +213,7 @@ impl World {
         );
         env.extend(plan.env.iter().cloned());
         if setup.released {
-            // A released entrypoint refuses to start with a variable that it does not know, so use only its own names.
+            // A released entrypoint refuses to start with an unknown variable, so pass only the names that it knows.
             env.remove("ENTRYPOINT_CANARY");
             for (old, new) in entrypoint::config::OLD_NAMES {
                 let value = env.remove(*new);

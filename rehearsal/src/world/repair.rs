@@ -346,7 +346,7 @@ impl World {
         self.until_copies(&what, bound, |look| {
             let after = look.at - since;
             ensure!(after >= 0.0, "no sample was taken since the fault");
-            // A milestone is reset if its condition stops holding.
+            // Record when each condition became true, and reset that time if it becomes false again.
             let mark = |time: &mut Option<f64>, now: bool| {
                 *time = now.then(|| time.unwrap_or(after));
             };

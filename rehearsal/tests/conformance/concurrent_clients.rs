@@ -97,7 +97,8 @@ async fn writes_continue_when_the_first_replica_freezes(lab: Lab) {
     }
 }
 
-/// When writes need two replicas, one sender's failure report must not deactivate the first of only two replicas.
+/// With a write consistency factor of 2 and only two replicas, one node's failure report must not deactivate the
+/// replica that orders the writes.
 async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -170,7 +171,8 @@ async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
     assert!(states.values().all(|state| state == "Active"), "{states:?}");
 }
 
-/// Simulates an upsert of point 0 that reached only `holders` replicas. Returns the status of a payload update.
+/// Simulates an upsert of point 0 that reached only `holders` replicas, then updates the point's payload and returns
+/// the HTTP status.
 async fn change_a_point_of(nodes: &[Node], holders: usize) -> u16 {
     nodes[0].create(1, 3, 10).await;
     let internal = |node: &Node| client(node, 6335);

@@ -77,7 +77,7 @@ async fn killed_leader_is_replaced(lab: Lab) {
         .result();
 }
 
-/// A change of membership while another is uncommitted is dropped, and its caller only gets a timeout.
+/// A membership change is dropped while another is uncommitted, and its caller only gets a timeout.
 async fn second_change_is_dropped(lab: Lab) {
     let mut nodes = lab.cluster(5).await;
     leader_first(&mut nodes).await;

@@ -217,7 +217,7 @@ async fn a_stale_replica_is_declared_active(lab: Lab) {
     .await;
 }
 
-/// The first survivor's Dead replica stays Dead until a second survivor brings an Active one.
+/// After a quorum loss, the first re-initialised peer's Dead replica stays Dead until a peer with an Active one joins.
 async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -242,8 +242,8 @@ async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     until_local(&third, 20).await;
 }
 
-/// A peer may join with `--reinit` only once. A voter that does so again needs a quorum that includes itself, and in a
-/// larger cluster it would be a known id with an empty log, which never catches up. Without the flag it rejoins.
+/// A peer may join with `--reinit` only once. A second such join needs a quorum that includes the peer itself. In a
+/// larger cluster it would return with a known id and an empty log, and never catch up. Without the flag it rejoins.
 async fn a_second_reinit_join_fails(lab: Lab) {
     wreck(&lab, 1, 4).await;
     let first = alone(lab.node(3)).start();
@@ -257,8 +257,8 @@ async fn a_second_reinit_join_fails(lab: Lab) {
     assert!(first.view().await.peers.contains_key(&id));
 }
 
-/// Returning peers of the old cluster know the survivors' addresses, and Raft messages carry no cluster id. A term far
-/// ahead of theirs fences them out.
+/// Returning peers of the old cluster know the survivors' addresses, and Raft messages carry no cluster id. Raising the
+/// survivors' term far above the old cluster's fences those peers out.
 async fn a_higher_term_fences_out_the_former_peers(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     lab.node(3).raise_term(1 << 32);

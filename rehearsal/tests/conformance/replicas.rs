@@ -124,7 +124,7 @@ pub fn copy_all(from: &Path, to: &Path) {
     }
 }
 
-/// A collection that exists is not created again.
+/// Creating a collection that already exists fails with 409.
 async fn collection_is_created_once(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;

@@ -269,7 +269,7 @@ async fn versions_known(node: &Node, wanted: usize) {
     .await;
 }
 
-/// A write to key `a`, whose only shard is 1, deactivates the dead replica.
+/// Writes to shard key `a` and checks that this deactivates the replica of its only shard (id 1) on the dead peer.
 async fn written_without(nodes: &[Node], dead: u64) {
     let written = nodes[1].write_to(json!("a"), 0..10).await;
     assert_eq!(written.result()["status"], "completed");

@@ -116,7 +116,7 @@ async fn refused_changes(lab: Lab) {
     assert_eq!(answer.status, 404, "{answer:?}");
 }
 
-/// An unreachable listed peer delays a transfer by ten seconds.
+/// A peer that is unreachable but still a cluster member delays a transfer by ten seconds.
 async fn dead_address_delays_a_transfer(lab: Lab) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 1, 10).await;
@@ -151,7 +151,7 @@ async fn restart_by_another_method(lab: Lab) {
     for node in &nodes {
         ids.push(node.view().await.id);
     }
-    // A dead listed peer keeps the transfer running for ten seconds.
+    // A dead peer that is still a cluster member keeps the transfer running for ten seconds.
     let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
     let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
     nodes[dead].kill();
@@ -202,7 +202,7 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
         })
         .await;
     }
-    // A listed peer that is dead keeps the source waiting for ten seconds after the last point.
+    // A dead peer that is still a cluster member keeps the source waiting for ten seconds after the last point.
     nodes[4].kill();
     let (source, target) = (&nodes[1], &nodes[2]);
     let ask = async |what: &str| {

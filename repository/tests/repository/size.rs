@@ -167,7 +167,7 @@ fn four_packs_are_written_and_four_ranges_are_read_at_once() {
     let tree = write_chunks(&ours, &content, MIB / 4);
     assert_eq!(files.pack_writes.calls().most, 4);
     assert!(read(&ours, tree).unwrap() == content);
-    // 192 chunks in six packs, each of which is a little more than two ranges.
+    // There are 192 chunks in six packs. Each pack is slightly larger than two range reads, so it takes three.
     let reads = files.data_reads.calls();
     assert_eq!((reads.total, reads.most), (18, 4));
 

@@ -21,8 +21,8 @@ use crate::{lock, timing};
 const RESPONSIVE: &str = "no node hangs";
 const SERVES: &str = "every node serves";
 const OBJECTS: &str = "no acknowledged creation or deletion is lost";
-/// Time for replicas to apply writes with `wait=false` and those that clients cancelled. It is far
-/// shorter than the interval of the entrypoint's own comparison, whose repairs would hide violations.
+/// Time for replicas to apply `wait=false` writes and cancelled writes. It is far shorter than the interval at which
+/// the entrypoint compares and repairs replicas, because those repairs would hide violations.
 const APPLY: Duration = Duration::from_secs(5);
 
 /// What all nodes report at one moment.

@@ -117,7 +117,7 @@ pub(super) struct Clients<'w> {
     pub(super) points: Mutex<BTreeMap<Target, History<u64>>>,
     /// Creations and deletions of collections, aliases, indexes, named vectors and shard keys, by name.
     pub(super) objects: Mutex<History<String>>,
-    /// The objects that clients assume to exist and will delete.
+    /// The names of the objects (collections, aliases, etc.) that clients assume to exist and will later delete.
     pub(super) existing: Mutex<BTreeSet<String>>,
     next_number: AtomicU64,
 }

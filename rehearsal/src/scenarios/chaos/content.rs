@@ -34,7 +34,7 @@ pub(super) struct BadPoint {
     pub(super) id: u64,
     /// Whether the replicas hold different values.
     pub(super) differs: bool,
-    /// How the value on a replica contradicts the history.
+    /// How a replica's value contradicts the point's write history, if it does.
     pub(super) wrong: Option<Wrong>,
     values: String,
 }
@@ -115,7 +115,7 @@ async fn scroll(
     }
 }
 
-/// Checks every point of one target that a replica holds or a client wrote.
+/// Checks every point that was stored or written in one collection or shard key against the write history.
 pub(super) fn judge(replicas: &[&Replica], history: &History<u64>) -> Vec<BadPoint> {
     let stored = replicas.iter().flat_map(|replica| replica.points.keys());
     let ids: BTreeSet<u64> = stored.chain(history.keys()).copied().collect();
@@ -165,7 +165,7 @@ mod tests {
     use super::super::history::tests::history;
     use super::*;
 
-    /// Checks point 1 on replicas of shard 0 that hold these upserts. Shard 1 is empty.
+    /// Returns the violations found when each replica of shard 0 holds the given write of point 1. Shard 1 is empty.
     fn failures(stamps: &[Option<usize>]) -> Vec<Failure> {
         let target = Target::from("c");
         let point =

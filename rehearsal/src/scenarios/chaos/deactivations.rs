@@ -41,7 +41,8 @@ impl Deactivations {
             .retain(|task, _| look.live().any(|holder| holder.task == *task));
         let mut found = BTreeMap::new();
         for viewer in look.live() {
-            // Ignore learners, which replay old states, and a view after a gap, which may show an earlier fault.
+            // Skip learners, which replay old states. Also forget the last view of an unresponsive faulted node,
+            // because its next view may show the effects of an earlier fault.
             let before = self.active.remove(&viewer.task).unwrap_or_default();
             let Some(collections) = viewer.collections.as_ref().filter(|_| viewer.votes()) else {
                 if !touched.contains(&viewer.task) && !before.is_empty() {

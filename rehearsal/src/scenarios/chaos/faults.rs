@@ -58,8 +58,8 @@ const ALL: [(Fault, usize); 22] = [
     (Fault::DnsStale, 3),
 ];
 
-/// Durations of lasting faults, in milliseconds. Most are near the write timeouts, the election timeout or the dead
-/// timeout; the longest lets the replicas be rebuilt elsewhere.
+/// Durations of persistent faults, in milliseconds. Most are close to the write timeouts, the election timeout or the
+/// dead-peer timeout; the longest lets the replicas be rebuilt elsewhere.
 const DURATIONS_MS: [u64; 8] = [500, 1000, 1500, 2500, 3000, 4000, 5000, 12_000];
 
 impl Fault {
@@ -122,8 +122,8 @@ pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     Ok([first].into_iter().chain(second).collect())
 }
 
-/// Injects the faults and ends the lasting ones. Adds each victim to `touched` before hitting it, and returns the tasks
-/// that came back.
+/// Injects the faults, then clears the persistent ones. Adds each victim to `touched` before its fault is injected, and
+/// returns the tasks that came back.
 pub(super) async fn cause(
     world: &World,
     faults: &[Fault],

@@ -34,7 +34,7 @@ enum Outcome {
 #[derive(Debug, Clone)]
 struct Write {
     op: Op,
-    /// The node and the request's options, for reports.
+    /// The node that the write was sent to and the request options, for reports.
     route: String,
     began: f64,
     outcome: Outcome,
@@ -142,7 +142,8 @@ impl<K: Ord> History<K> {
         stale.then_some(Wrong::Stale)
     }
 
-    /// Checks whether an object may be present or absent. Unlike a point, an object stores no stamp.
+    /// Checks that the existence of an object, such as a collection, is consistent with its history. Unlike a point, an
+    /// object does not record which write produced it.
     pub(super) fn judge_existence(&self, key: &K, exists: bool) -> Option<Wrong> {
         match exists {
             true => (!self.may_be_last(key, Op::Upsert, Op::Delete)).then_some(Wrong::Resurrected),
@@ -220,7 +221,7 @@ pub(super) mod tests {
     use super::Wrong::{Foreign, Lost, Resurrected, Stale};
     use super::*;
 
-    /// The history of point 1: operation, start, and the time of the acknowledgement.
+    /// Builds a write history for point 1 from (operation, start time, acknowledgement time) tuples.
     pub(in super::super) fn history(writes: &[(Op, u8, Option<u8>)]) -> History<u64> {
         let mut history = History::default();
         for (op, began, acknowledged) in writes {

@@ -222,7 +222,7 @@ pub(super) mod tests {
     use super::*;
     use crate::observe::copies::Copy;
 
-    /// One shard with these replica states on peers 1, 2, ….
+    /// Builds a single-shard collection whose replicas on peers 1, 2, … have these states.
     pub(in super::super) fn collection(states: &[&str]) -> Collection {
         let replica = |state: &&str| Copy {
             state: (*state).into(),

@@ -89,7 +89,7 @@ async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
     }
 }
 
-/// The time since the backup's scheduled time, which is its id. The backup began no earlier than that.
+/// The time since the backup was scheduled to start, according to its id. It cannot have started earlier.
 fn age(backup: BackupId) -> Duration {
     let scheduled = SystemTime::UNIX_EPOCH + Duration::from_secs(backup.time().unix());
     scheduled.elapsed().unwrap_or_default()
@@ -112,7 +112,7 @@ async fn restore_and_compare(
     };
     let job = restores::ask(&*world.leader()?, &ask).await?;
     if let Err(mut failure) = finished(world, &job).await {
-        // A job that is stuck would block the restores of all later faults.
+        // Cancel the job: a stuck restore would block the restores that follow later faults.
         if let Err(error) = restores::call_off(&*world.leader()?, &ask.owner).await {
             failure.detail += &format!("; not cancelled: {error:#}");
         }

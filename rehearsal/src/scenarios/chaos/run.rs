@@ -112,7 +112,7 @@ impl Run<'_> {
         world.step(format!("fault {number}: {name}"));
         lock(&self.touched).clear();
         let (began, pause) = (world.timeline.now(), CancellationToken::new());
-        // An uploaded collection has a single replica at first.
+        // A collection recovered from an uploaded snapshot starts with one replica, so upload only if no disk is lost.
         let may_upload = !faults.iter().any(|fault| fault.removes_disks());
         let (repair_s, upload, (), ()) = join4(
             self.cause_and_repair(&faults, &name, &pause),
@@ -124,7 +124,7 @@ impl Run<'_> {
         let repair_s = repair_s?;
         let paused = world.timeline.now();
         let (acknowledged, gap) = self.acknowledgements(began, paused);
-        // Qdrant abandons a recovery when its node stops or one of its Raft proposals times out.
+        // Qdrant abandons a snapshot recovery when its node stops or one of its Raft proposals times out.
         let undisturbed = lock(&self.touched).is_empty();
         if let Some(upload) =
             upload.filter(|upload| undisturbed && upload.node.stopping().is_none())

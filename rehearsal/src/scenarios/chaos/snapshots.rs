@@ -31,7 +31,7 @@ const STAMP: Stamp = 0;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const BOUNDARY: &str = "chaos-snapshot-boundary-5f1c0a7e";
 
-/// An upload that Qdrant has accepted. With `wait=false` it reports no result.
+/// A snapshot upload that Qdrant has accepted. It is sent with `wait=false`, so its outcome is not reported.
 pub(super) struct Upload {
     collection: String,
     creation: Stamp,

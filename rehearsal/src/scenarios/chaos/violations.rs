@@ -23,7 +23,7 @@ impl Violations {
         }
     }
 
-    /// Records a violation; returns how many of its kind this fault has.
+    /// Records a violation, and returns how often the same invariant has been violated during this fault.
     pub(super) fn record(&mut self, fault: usize, failure: Failure) -> usize {
         let details = self
             .found
@@ -35,7 +35,7 @@ impl Violations {
         details.len()
     }
 
-    /// Fails with the count, the faults and the first example of every kind.
+    /// Fails if any invariant was violated. For each one, the error lists the count, the faults and the first example.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         let kinds = self.found.iter().map(|(invariant, by_fault)| {
             let details = by_fault.values().flatten();

@@ -22,9 +22,9 @@ use crate::world::points::rest::Target;
 
 /// Number of points in a large batch.
 const BATCH: u64 = 400;
-/// Batches overwrite this many ranges of ids in turn.
+/// Number of point id ranges that the batch writes cycle through.
 const BATCH_RANGES: u64 = 4;
-/// The ids below this belong to the batches.
+/// Point ids below this are reserved for batch writes.
 const FIRST_ID: u64 = BATCH * BATCH_RANGES;
 /// Number of individually written points to keep. Older ones are deleted, so that checks do not slow down over a run.
 const KEPT_POINTS: u64 = 300;
@@ -64,7 +64,7 @@ impl<'c> Writers<'c> {
         }
     }
 
-    /// One id that no client has written.
+    /// Allocates an unused point id, as a range of length one.
     pub(super) fn new_id(&self) -> Range<u64> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         id..id + 1
@@ -153,7 +153,7 @@ impl<'c> Writers<'c> {
         self.clients.write(&nodes(self.clients.world), &write).await;
     }
 
-    /// Deletes individually written points beyond the newest [`KEPT_POINTS`]. An earlier check has seen each of them.
+    /// Deletes all but the newest [`KEPT_POINTS`] individually written points. The deleted ones were checked earlier.
     async fn expire(&self) {
         let end = self
             .next_id

@@ -38,8 +38,8 @@ struct Shard<'w> {
     direct: Direct,
 }
 
-/// One replica has so many stale points that a transfer replaces it. It also misses one point and keeps a
-/// deleted one, so the counts agree.
+/// One replica has so many stale points that it is replaced by a shard transfer. It is also missing one point and still
+/// has a deleted one, so the point counts match.
 pub(super) async fn outvoted(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let many = 1000..1100 + FEW_POINTS;
@@ -81,7 +81,8 @@ pub(super) async fn each_outvoted(world: &World) -> Result<(), Failure> {
     shard.repaired_under_writes(expected).await
 }
 
-/// Point 7 has three different values, which must stay until a client overwrites it. Point 8 has a majority.
+/// Point 7 has a different value on each replica, and must be left alone until a client overwrites it. For point 8, a
+/// majority of the replicas agree.
 pub(super) async fn no_majority(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let [first, second, _] = &shard.holders;

@@ -16,7 +16,7 @@ use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 use crate::world::backups;
 
-/// The first cluster's `docs` has the points 0 to 49, the second one's 0 to 9.
+/// Number of points in the first cluster's `docs` collection. The second cluster's has ten.
 const PRODUCTION_POINTS: usize = 50;
 
 pub(super) async fn other_store(world: &World) -> Result<(), Failure> {
@@ -42,7 +42,7 @@ pub(super) async fn other_store(world: &World) -> Result<(), Failure> {
     restored(world, &with(&["--replace", "--wait"])).await?;
     has_production_points(world, &direct, "docs").await?;
 
-    // The second cluster's own backup is still what a restore without --from reads.
+    // Without `--from`, a restore still reads the second cluster's own backup.
     let own_backup = own_backup.to_string();
     let own = ["--collection", "docs", "--backup", &own_backup];
     restored(world, &[own, ["--as", "own", "--wait", "--json"]].concat()).await?;

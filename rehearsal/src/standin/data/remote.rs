@@ -22,7 +22,7 @@ pub(crate) struct UpsertRequest {
     pub points: Vec<Value>,
     /// True for the points of a transfer, which must not overwrite existing, newer points.
     pub copy: bool,
-    /// The writers' clocks that the replica advances to with this write.
+    /// The clock tick of each writing peer. The replica advances its own clocks to these when it applies the write.
     #[serde(default)]
     pub clocks: Ticks,
     /// The Raft index that the receiver must have applied before it accepts the write.

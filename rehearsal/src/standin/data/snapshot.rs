@@ -10,7 +10,7 @@ use tar::{Archive, Builder, Header};
 use super::store;
 use crate::standin::error::ApiError;
 
-/// The file with the points. A real segment is a directory of binary files.
+/// The archive path of the file that holds the points. A real segment is a directory of binary files.
 const POINTS: &str = "segments/00000000-0000-4000-8000-000000000000/files/points.jsonl";
 /// The other files that every segment has. The segment state is archived last.
 const FORMAT: &str = "segments/00000000-0000-4000-8000-000000000000/files/version.info";

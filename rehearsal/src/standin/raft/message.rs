@@ -14,11 +14,11 @@ pub(crate) enum ConfChange {
         /// The new peer's p2p address.
         uri: String,
     },
-    /// A learner is promoted, or the first peer records itself and its address in the log.
+    /// Promotes a learner to voter. The first peer also uses this to record its own id and address in the log.
     AddVoter {
         /// Peer id.
         id: u64,
-        /// The peer's p2p address; given only when the first peer records itself.
+        /// The peer's p2p address; set only when the first peer adds itself.
         uri: Option<String>,
     },
     /// A peer is removed from the cluster.

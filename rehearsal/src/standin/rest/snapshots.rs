@@ -37,7 +37,7 @@ pub(super) struct Recover {
     api_key: Option<String>,
 }
 
-/// Whether the snapshot's data or that of other Active replicas wins after a recovery.
+/// Which data takes precedence after a recovery: the snapshot's, or that of the other Active replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {

@@ -16,7 +16,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Whether this write is a delete, as every third write to a point with an even id is.
+    /// Whether this write is a delete. Every third write to a point with an even id is one.
     pub(crate) fn deletes(self) -> bool {
         self.id.is_multiple_of(2) && self.version.is_multiple_of(3)
     }
@@ -80,7 +80,7 @@ impl Ledger {
         match (at_once, self.turnover && next.deletes()) {
             (false, _) => {}
             (true, false) => self.settled.push_back(write.id),
-            // The point's next write is a delete. Queue it first, or it would wait until all others were overwritten.
+            // The point's next write is a delete. Put it at the front, so that it does not wait behind all overwrites.
             (true, true) => self.settled.push_front(write.id),
         }
     }
@@ -108,8 +108,8 @@ impl Ledger {
         self.acknowledged.clone()
     }
 
-    /// After a total loss, expects only the acknowledged versions in `then`. Later writes may or may not exist, and no
-    /// existing point is overwritten again.
+    /// Resets the expected point versions to `then` after a total loss. Later writes may or may not have survived, and
+    /// no existing point is overwritten again.
     pub(crate) fn fall_back(&mut self, then: BTreeMap<u64, u64>) {
         self.acknowledged = then;
         self.settled.clear();

@@ -183,7 +183,7 @@ impl Points {
         Ok(())
     }
 
-    /// After a total loss, expects only the acknowledged versions in `then`. The writers must be halted.
+    /// Resets the expected point versions to `then` after a total loss. The writers must be halted.
     pub(crate) fn fall_back(&self, then: BTreeMap<u64, u64>) {
         lock(&self.shared.ledger).fall_back(then);
     }
@@ -247,8 +247,8 @@ impl Points {
         Ok(tally)
     }
 
-    /// Writes through each of these tasks, which have just returned from a superseded cluster, until it rejects a write
-    /// or fails to respond. None may acknowledge writes for longer than `bound`.
+    /// Writes through each task until it rejects a write or fails to respond. The tasks have just resumed as members of
+    /// a superseded cluster, and none may acknowledge writes for longer than `bound`.
     ///
     /// # Errors
     /// When a task still accepts writes.
