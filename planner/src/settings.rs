@@ -35,8 +35,8 @@ pub struct Settings {
     /// The longest normal interval between iterations: two heartbeats plus the deadlines of a slow iteration. A longer
     /// one means that this task was paused, and resets all timers.
     pub gap: Duration,
-    /// A task that was paused for this long may have been removed from the cluster in the meantime. It is half of the
-    /// time for which a peer must be unreachable to be removed.
+    /// A task that was paused for this long may have been removed from the cluster in the meantime. The value is half
+    /// the timeout after which an unreachable peer is removed.
     pub sleep: Duration,
     /// A claim whose lease has not been renewed for this long may be abandoned.
     pub claim_timeout: Duration,

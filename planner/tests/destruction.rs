@@ -106,7 +106,7 @@ fn claim_lost() -> DiscardReason {
     }
 }
 
-/// A survivor with an open claim to generation 2, and a store that records the claim.
+/// The disk of a peer that is recovering a lost quorum as generation 2, and a store that records its claim.
 fn claimant() -> (Disk, Observed<Store>) {
     let mut disk = disk(Stage::Member, true);
     let label = disk.label.as_mut().unwrap();

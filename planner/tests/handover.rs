@@ -367,7 +367,7 @@ fn waits_for_an_election_but_not_for_a_lost_quorum() {
         scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NoConsensus)
     );
-    // An election that finishes in time resets the timer for lost consensus.
+    // An election that finishes in time resets the no-consensus timer.
     let mut scene = Scene::new();
     for _ in 0..3 {
         scene.qdrant(|qdrant| qdrant.commits = Some(false));

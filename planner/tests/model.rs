@@ -80,7 +80,7 @@ fn three_members_and_one_fault() {
     holds(3, Start::Formed, 1, if deep() { 16 } else { 13 }, 64);
 }
 
-/// One of two nodes survives. Explores from just before it may claim until all tasks are in the next generation.
+/// One of two nodes survives. Explores from just before quorum recovery until all tasks are in the next generation.
 #[test]
 fn one_of_two_survives() {
     // The other node is either permanently gone, or paused and able to resume at any moment.

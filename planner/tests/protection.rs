@@ -73,7 +73,7 @@ fn wants(tasks: u32) -> WantedService {
     }
 }
 
-/// Adds another task at this address, with its node report and the orders that it sees.
+/// Adds another task at this address, with its node report and its view of the controller's drain orders.
 fn report_from(
     seen: &mut Observation,
     at: u8,

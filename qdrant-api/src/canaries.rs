@@ -29,7 +29,7 @@ impl Client {
     /// [`Error`].
     pub async fn collections(&self) -> Result<Vec<String>, Error> {
         let mut all = self.all_collections().await?;
-        // The record is read after the list, because it is written before the collection.
+        // Read the canary record after listing the collections, because a canary is recorded before it is created.
         if all.iter().any(|name| is_canary(name)) {
             let canaries = self.valid_canary_names().await?;
             all.retain(|name| !canaries.contains(name));

@@ -111,7 +111,7 @@ pub struct SendFailures {
 }
 
 impl ClusterInfo {
-    /// Whether this node is the leader and has committed its own entry to the peer list.
+    /// Whether this node is the leader and has committed the Raft entry that adds it to the peer list.
     ///
     /// From then on, a first node can accept joining peers (src/consensus.rs:594-597). It does not prove that consensus
     /// still works, because a partitioned leader reports the same.

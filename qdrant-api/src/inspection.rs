@@ -89,8 +89,8 @@ impl Client {
         Ok(self.own_telemetry(3).await?.into())
     }
 
-    /// The number of snapshots that this node is recovering, for each collection with any. A shard
-    /// transfer into this node can count as one.
+    /// The number of snapshot recoveries running on this node, by collection; collections without any are omitted. An
+    /// incoming shard transfer can count as one.
     ///
     /// # Errors
     /// [`Error`].

@@ -120,7 +120,7 @@ impl Client {
         known: &KnownFiles,
     ) -> Result<ShardStream, Error> {
         // Add a dummy segment, so that the manifest never matches. On a match Qdrant returns 304 at once, even with
-        // acknowledged writes still queued; before streaming, it applies them.
+        // acknowledged writes still queued; otherwise it applies them before streaming.
         let mut manifest = BTreeMap::from([("", SegmentManifest::default())]);
         for ((segment, file), version) in known {
             let own = manifest.entry(segment).or_default();

@@ -103,9 +103,9 @@ pub enum Waiting {
         /// The maximum remaining wait.
         left: Duration,
     },
-    /// The orders in the cluster metadata cannot be read, so no new order is written.
+    /// The controller cannot read its admission and drain orders from the cluster metadata, so it issues no new ones.
     OrdersUnread(String),
-    /// A task holds the permission to join, serve or quarantine its data, and only one is granted at a time.
+    /// The controller has already permitted a task to join, serve or quarantine its data, and permits one at a time.
     Granted(Grant),
     /// New tasks may not become ready until the cluster is fully replicated.
     ReadyWaits {

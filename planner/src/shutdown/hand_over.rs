@@ -103,7 +103,7 @@ pub struct HandOver {
 }
 
 impl HandOver {
-    /// Decides one iteration, tolerating transient obstacles for a grace period.
+    /// Decides whether to keep waiting for the hand-over, tolerating transient obstacles for a grace period.
     pub fn verdict(&mut self, settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
         let why = match decide_hand_over(settings, input) {
             HandOverDecision::GiveUp(why) => why,

@@ -59,7 +59,7 @@ pub fn wanted_protection(
     let in_a_cluster = disk
         .label
         .as_ref()
-        // A rejoining survivor holds data, but has no Raft term until it is admitted.
+        // A peer that is rejoining after a quorum recovery holds data, but has no Raft term until it is admitted.
         .is_some_and(|label| label.stage == Stage::Member || label.rejoin.is_some() || disk.joined);
     let holding = match (in_a_cluster, disk.quarantined) {
         (true, _) => ProtectionReason::Peer,
@@ -88,7 +88,7 @@ fn none_wanted(service: &str, seen: &Observation, own_view: Option<&WantedServic
     counts.next() == Some(0) && counts.all(|tasks| tasks == 0)
 }
 
-/// Whether the controller's orders mark this task as drained. Uses the local cluster metadata, or that of a verified
+/// Whether the controller has marked this task as drained. Reads the local cluster metadata, or that of a verified
 /// leader while the local Qdrant is not responding.
 fn is_drained(task: &TaskId, seen: &Observation) -> bool {
     let own = match &seen.child {

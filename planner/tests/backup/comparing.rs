@@ -1,4 +1,4 @@
-//! Tests point sampling under concurrent writes, the comparison after a test restore, and scratch folder removal.
+//! Tests point sampling under concurrent writes, and the comparison and directory cleanup after a test restore.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,7 @@ fn scores_may_differ_by_rounding() {
     let mut restored = sampled_points();
     restored.searches = vec![search(1, &[(1, 0.9999), (2, 0.5003), (3, 0.2501)])];
     assert_eq!(compare(&recorded, &restored), []);
-    // A search that could not be repeated is not a deviation.
+    // A sampled search that could not be repeated on the restored shard does not count as a mismatch.
     restored.searches.clear();
     assert_eq!(compare(&recorded, &restored), []);
 }
@@ -267,7 +267,7 @@ fn only_our_own_folder_is_removed() {
         let mut seen = OURS;
         change(&mut seen);
         assert_eq!(may_remove(seen), Err(why));
-        // An empty scratch folder is kept for the same reasons, except that it needs no marker to be removed.
+        // The same checks protect an empty directory, except that it can be removed without a marker file.
         seen.empty = true;
         assert_eq!(may_remove(seen).is_ok(), why == NotScratch::Unmarked);
     }

@@ -1,4 +1,4 @@
-//! Tests how the state of a backup is derived from the records in its folder.
+//! Tests how the state of a backup is derived from the records in its directory.
 
 use std::time::Duration;
 
@@ -84,8 +84,8 @@ fn backup_is_finished_once_it_has_a_manifest() {
     );
 }
 
-/// A controller that dies before it writes the plan leaves an empty folder. A folder without records that is not known
-/// to be empty is treated as foreign or unreadable.
+/// A controller that dies before it writes the backup plan leaves an empty directory. A directory without records that
+/// is not known to be empty is treated as foreign or unreadable.
 #[test]
 fn empty_folder_is_bare() {
     let without = |empty: Observed<bool>| {
@@ -101,7 +101,7 @@ fn empty_folder_is_bare() {
     assert!(matches!(foreign, BackupState::Foreign(_)), "{foreign:?}");
     let unknown = without(Observed::Unknown("no answer".to_owned()));
     assert_eq!(unknown, BackupState::Unread("no answer".to_owned()));
-    // A folder with a record never counts as empty (`Bare`), whatever the listing shows.
+    // A directory with a record never counts as empty (`Bare`), whatever the listing shows.
     for state in [
         of(|folder| folder.empty = Observed::Known(true)).state,
         of(|folder| {

@@ -137,7 +137,7 @@ fn only_marked_unfinished_collections_are_deleted() {
                 };
                 assert_eq!(may.is_ok(), wanted, "{state:?} {at:?} {mark:?}: {may:?}");
             }
-            // Collections outside the restore job are never deleted, even if they carry its mark.
+            // Collections outside the restore job are never deleted, even if they are tagged with the job's token.
             for foreign in ["notes", "articles", "other"] {
                 assert!(may_delete(&now, &name(foreign), ours().as_ref()).is_err());
             }
@@ -157,7 +157,7 @@ fn only_the_requested_collection_is_replaced_and_only_at_the_end() {
     let (new, old) = (name("articles-2"), name("articles"));
     let ready = in_state(&all_made(), RestoreJobState::Naming);
     assert_eq!(may_replace(&ready, &new, &old, "old", None), Ok(()));
-    // A restore mark that an older job left on the collection does not prevent its replacement.
+    // A collection can be replaced even if it is still tagged with the token of an older restore job.
     let before = Some(Token("an older job's".to_owned()));
     assert_eq!(
         may_replace(&ready, &new, &old, "old", before.as_ref()),

@@ -220,7 +220,7 @@ proptest! {
         let mut left = backups;
         for _ in 0..200 {
             prop_assert_eq!(&kept(&settings, &left, failing), &wanted);
-            // Backups with a tombstone do not count towards the limit per pass.
+            // Backups that are already marked for deletion do not count towards the deletion limit per pass.
             let begun = |backups: &[KnownBackup]| backups.iter().filter(|backup| !backup.tombstoned).count();
             let (before, unmarked) = (left.len(), begun(&left));
             left = round(&settings, &left, failing);
@@ -233,7 +233,7 @@ proptest! {
         prop_assert_eq!(rest, wanted, "retention converges");
     }
 
-    /// The order in which the store lists its folders does not affect the result.
+    /// The order in which the store lists its backups does not affect the result.
     #[test]
     fn listing_order_does_not_matter(settings in settings(), backups in stores(), turn in 0_usize..90) {
         let mut other = backups.clone();
@@ -306,7 +306,7 @@ proptest! {
         future.push(crate::sample::seen_at(BackupId::at(last.plus(Duration::from_secs(ahead))), &NAMES));
         let before = decide_retention(&settings, &backups, false);
         let after = kept(&settings, &future, false);
-        // Count only tier reasons: the newest complete and newest verified backups are expected to change.
+        // Count only backups that a retention tier keeps: the newest complete and verified ones are expected to change.
         let tiers = |decision: &RetentionDecision| match decision {
             RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::Tier(..))),
             RetentionDecision::Delete { .. } => false,

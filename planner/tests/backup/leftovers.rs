@@ -1,4 +1,4 @@
-//! Tests which backup folders may be cleaned of the leftovers of interrupted writes.
+//! Tests when the leftovers of interrupted writes may be deleted from a backup's directory.
 
 use std::time::Duration;
 

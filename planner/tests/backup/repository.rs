@@ -64,7 +64,7 @@ fn repository_manifest_round_trips() {
         Ok(manifest.clone())
     );
     assert!(BackupContents::of(&manifest, &[], "1.19.0").repository);
-    // A file stored differently than the manifest's format declares could not be found.
+    // A file that is not stored as the manifest's format declares would be impossible to find, so it is rejected.
     let mut odd = manifest.clone();
     odd.collections[0].files[0].tree = None;
     let bytes = serde_json::to_vec(&odd).unwrap();
@@ -89,8 +89,8 @@ fn part_in_another_format_is_rejected() {
     assert!(matches!(lacks, MissingReason::Stray { .. }), "{lacks:?}");
 }
 
-/// The next repository maintenance step, given restic snapshots of the backups in `kept`. Any missing backup folder has
-/// been missing for two days.
+/// The next repository maintenance step, given restic snapshots of the backups in `kept`. Any missing backup directory
+/// has been missing for two days.
 fn after(backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
     after_hours(48, backups, kept)
 }
@@ -156,7 +156,7 @@ fn snapshot_of_a_manually_deleted_backup_is_removed_after_a_day() {
         kept("20260227T090000Z"),
         RepositoryStep::Forget(backup_id("20260227T090000Z"))
     );
-    // A recent folder may only be missing from the listing temporarily.
+    // The directory of a recent backup may be missing from the listing only temporarily.
     assert_eq!(kept("20260227T093000Z"), RepositoryStep::Prune);
     // An empty listing is not evidence that any backup was deleted.
     assert_eq!(after(&[], &["20250101T000000Z"]), RepositoryStep::Prune);

@@ -104,7 +104,7 @@ fn a_request_that_has_its_backup_never_gets_another() {
         &[("other", SLOT), ("word", "20260228T092007Z")],
     );
     assert_eq!(decide_request(&request(), &input), taken);
-    // The request keeps its backup even if it has expired or the store is unreadable.
+    // The request still maps to its backup after it has expired, or while the store is unreadable.
     input.now = at("2026-02-28T11:20:09Z");
     assert_eq!(decide_request(&request(), &input), taken);
     input.backups = Observed::Unknown("the volume".to_owned());

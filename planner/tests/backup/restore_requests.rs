@@ -12,7 +12,7 @@ use planner::release::UNKNOWN;
 
 use crate::sample;
 
-/// A backup of `books` and `films`, complete.
+/// A complete backup of `books` and `films`.
 fn manifest() -> BackupManifest {
     let mut manifest = sample::manifest();
     let entry = manifest.collections.pop().unwrap();

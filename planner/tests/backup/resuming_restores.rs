@@ -1,4 +1,4 @@
-//! When a half-restored collection is resumed, and when its loads are known to have ended.
+//! Tests when a half-restored collection is resumed, and when its snapshot loads are known to have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use planner::repair::liveness::Liveness;
 
 use crate::sample::{cluster, collection};
 
-/// Peer 1 reports one load of shard 0; the other peers report none.
+/// Peer 1 reports loading one snapshot into shard 0; the other peers report none.
 fn reports(file: &str, state: LoadState) -> BTreeMap<PeerId, Loads> {
     let mut reports: BTreeMap<_, _> = cluster()
         .peers

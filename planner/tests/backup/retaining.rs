@@ -239,7 +239,7 @@ fn each_collection_keeps_its_own_history() {
         kept(&settings, &backups, false),
         ["20260228T090000Z", "20260228T093000Z"]
     );
-    // While backups of `b` fail, its older backups do not expire, however many the other collections get.
+    // While backups of `b` fail, its older backups do not expire, however often the other collections are backed up.
     let tiers = RetentionSettings {
         hourly: 2,
         ..nothing()

@@ -294,8 +294,8 @@ fn manual_backup_never_takes_a_scheduled_id() {
 }
 
 proptest! {
-    /// However the clock jumps, every backup is later than all earlier ones, and its ID is a scheduled time within the
-    /// tolerance of when it was planned.
+    /// However the clock jumps, backup IDs keep increasing, and each ID is a scheduled time that is within the start
+    /// tolerance of the time at which the backup was planned.
     #[test]
     fn backups_are_made_in_the_order_of_their_names(
         steps in prop::collection::vec((-4000_i64..4000, any::<bool>()), 1..60),

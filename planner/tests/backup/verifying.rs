@@ -164,7 +164,7 @@ fn after_a_failure_the_previous_backup_is_test_restored() {
         "2026-02-28T11:00:00Z",
         &[(0, false), (1, true)],
     ));
-    // The failed shard is not test-restored, and an older backup must be read before it can be.
+    // The corrupt shard is not test-restored, and an older backup must pass an integrity check first.
     assert_eq!(next(&[new.clone()]), restoring(NEW, 1));
     new.verifications.push(verification(
         VerificationLevel::L2,
@@ -443,7 +443,7 @@ fn minutes(count: u64) -> Utc {
     at(NOW).plus(Duration::from_secs(60 * count))
 }
 
-/// A backup that was read, and whose listed shards were test-restored, at `NOW`.
+/// A backup that passed an integrity check at `NOW`, and whose listed `shards` were test-restored at the same time.
 fn restored(id: &str, shards: &[u32]) -> VerifiableBackup {
     let mut backup = of(id);
     read(&mut backup, NOW);
@@ -516,7 +516,7 @@ fn the_interval_grows_with_the_data_and_outlasts_the_record() {
     assert_eq!(due_at(tests, &backups, 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 48 * 60), restoring(NEW, 0));
-    // A failed read makes the next test restore due immediately.
+    // A failed integrity check makes the next test restore due immediately.
     backups[0] = restored("20260228T094500Z", &[]);
     backups[0].files[0].bytes = 199 * GIB;
     fail_read(&mut backups[0], "2026-02-28T13:00:00Z");
@@ -630,7 +630,7 @@ fn fail_read(backup: &mut VerifiableBackup, time: &str) {
     ]);
 }
 
-/// The verification that is due after the leader has listed the packs in `doubted` as missing or corrupt.
+/// The verification that is due after the leader has found the restic packs in `doubted` to be missing or corrupt.
 fn next_with(
     suspects: &mut Suspects,
     doubted: &[&str],
@@ -652,7 +652,7 @@ fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
 
     assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
     assert!(suspects.alarm(&backups).unwrap().contains("read again"));
-    // The newer backup is read again by a task whose clock is behind; that read still counts.
+    // The newer backup is verified again by a task whose clock is behind; that verification still counts.
     read(&mut backups[1], "2026-02-28T09:59:00Z");
     assert_eq!(next_with(suspects, &["a"], &backups), reading(OLD));
     fail_read(&mut backups[0], "2026-02-28T11:58:00Z");
@@ -842,8 +842,8 @@ fn after(backups: &[VerifiableBackup], work: &Verification, now: Utc) -> Vec<Ver
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// A file is test-restored only if it was read, fits on a disk and has not failed. A verification that was tried
-    /// recently is never due.
+    /// A file is test-restored only if it passed an integrity check, fits on a disk and has not failed. A
+    /// verification that was tried recently is never due.
     #[test]
     fn due_verifications_meet_their_preconditions(backups in stores(), room in 0_u64..2000, skip in any::<bool>()) {
         let mut tried = BTreeSet::new();

@@ -58,7 +58,7 @@ fn final_backup() -> Scene {
     scene
 }
 
-/// A task that restarts on a disk on which generation 1 has shut down.
+/// A task that restarts on its old disk after generation 1 has shut down cleanly.
 fn back() -> Scene {
     let mut scene = Scene::member();
     let label = scene.seen.disk.label.as_mut().unwrap();
@@ -256,7 +256,7 @@ fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
     }
 }
 
-/// A claim needs a predecessor in the store.
+/// A task can claim the next generation only if the store has a record of the previous one.
 #[test]
 fn a_shut_down_disk_first_recreates_its_generation_in_a_wiped_store() {
     let mut scene = back();

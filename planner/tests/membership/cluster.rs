@@ -163,7 +163,7 @@ fn a_task_that_starts_over_empty_must_be_admitted_again() {
         ..planner::observation::Disk::EMPTY
     };
     assert!(scene.round().ready.is_err());
-    // After rejoining a complete generation, the task is treated like any new one.
+    // After rejoining a fully formed cluster, the task needs admission like any new task.
     let mut again = Scene::member();
     again.qdrant().cluster_identity = Observed::Known(Some(complete()));
     (scene.seen, scene.settings) = (again.seen, again.settings);

@@ -1,5 +1,5 @@
-//! Tests the refusals that `tests/destruction.rs` does not cover: a missing data label, the wrong stage, the wrong
-//! reason, and a generation that is not higher.
+//! Tests the refusals to destroy data that `tests/destruction.rs` does not cover: an unlabelled disk, the wrong stage,
+//! the wrong reason, and a generation that is not higher.
 
 use planner::decision::{DiscardReason, QuarantineReason};
 use planner::destruction::{may_discard, may_quarantine};
@@ -89,7 +89,7 @@ fn exactly_these_combinations_are_allowed() {
     }
     let [dataless, by_abandoning, by_losing] = grounds();
     let mut expected = Vec::new();
-    // In the store at index 3 this task's claim is abandoned; those at 5 to 7 hold another task's claim. Disks with
+    // In `stores()`, index 3 has this task's abandoned claim, and 5 to 7 have another task's claim. Disks with
     // collections are never wiped.
     expected.push((by_abandoning.clone(), Stage::Founding, false, 3));
     for at in 5..=7 {

@@ -103,7 +103,7 @@ fn any_sign_of_life_resets_the_loss_timer() {
 fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     let mut scene = with_a_dead_member();
     scene.rounds(COMPLETE - 1);
-    // The pause also resets the DNS history, which is the first reason reported.
+    // The pause also resets the DNS history, so the task first reports that it is waiting for DNS.
     waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 DNS responses");
     assert_eq!(
         scene.memory.silence.hindrance(),

@@ -1,4 +1,5 @@
-//! Tests that data that Qdrant cannot run with is kept, and is quarantined only with the controller's permission.
+//! Tests that when Qdrant cannot run with its data, the data is kept, and is quarantined only with the controller's
+//! permission.
 
 use planner::decision::{Action, Alarm, QuarantineReason, Reason};
 use planner::destruction::{may_quarantine, member_that_permits};
@@ -8,7 +9,7 @@ use planner::records::{ControllerOrders, FORMAT, Grant, GrantKind, NodeState};
 
 use crate::scene::{Scene, acts, address, alarmed, confirmed, formed, task, unknown};
 
-/// Writes a quarantine permission for task `for_whom` into the cluster metadata of member `n`.
+/// Records in the cluster metadata of member `n` that the controller permits task `for_whom` to quarantine its data.
 pub fn permit(scene: &mut Scene, n: u8, for_whom: u8) {
     grant(scene, n, GrantKind::Quarantine, task(for_whom));
 }
@@ -110,7 +111,7 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
         let may = may_quarantine(&ground, &scene.seen.disk, runs, None, word);
         assert!(may.is_err(), "{what}");
     }
-    // Without a crash loop the permission is not used.
+    // Without a crash loop, the task does not quarantine its data even if the controller permits it.
     scene.seen.crash_loop = None;
     scene.seen.child = Child::Stopped;
     acts(&scene.round(), &Action::StartMember);
@@ -144,7 +145,7 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
         &scene.round(),
         &Action::Quarantine(QuarantineReason::Permitted { leader }),
     );
-    // If the peer was in fact removed and the cluster is complete without it, no permission is needed.
+    // If the peer was in fact removed and the cluster is fully replicated, the controller's permission is not needed.
     let mut complete = confirmed(2, formed(1, "one"));
     if let Probe::Task { report, .. } = &mut complete {
         report.complete = true;

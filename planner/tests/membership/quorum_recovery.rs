@@ -13,7 +13,7 @@ use crate::scene::{
     formed, id, probe, record, report, task, unknown, waits,
 };
 
-/// The number of five-second iterations until both the no-commit timer and the missing peers' timer expire.
+/// The number of five-second iterations until the timeouts for stalled Raft commits and unreachable peers both expire.
 pub const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 3;
 
 pub fn peers(ids: impl IntoIterator<Item = u64>) -> std::collections::BTreeSet<PeerId> {
@@ -55,7 +55,7 @@ pub fn survivor(scene: &mut Scene, n: u8, change: impl FnOnce(&mut planner::reco
     scene.at(n, probe(report, Some(formed(1, "one"))));
 }
 
-/// Makes the survivor report that its Qdrant is stopped for a claim.
+/// Makes surviving peer `n` report that it has stopped its Qdrant for a quorum recovery.
 pub fn stops_for_claim(scene: &mut Scene, n: u8) {
     survivor(scene, n, |report| {
         report.state = NodeState::HoldsData;
@@ -94,7 +94,7 @@ pub fn claimant(begun: bool) -> Scene {
     scene
 }
 
-/// Survivor 3 holds a claim that lists this peer.
+/// Task 3 has claimed a quorum recovery, and its claim lists this peer among the survivors.
 pub fn held() -> Scene {
     let mut scene = claimant(false);
     scene.seen.disk.label.as_mut().unwrap().recovery_claim = None;
@@ -111,7 +111,7 @@ pub fn hold() -> HoldMark {
     }
 }
 
-/// Generation 2, formed by survivor 3 with the data of this peer and of peer 2.
+/// Generation 2, which peer 3 formed by quorum recovery, with this peer and peer 2 as the other survivors.
 pub fn second() -> ClusterIdentity {
     ClusterIdentity {
         founder: PeerId(3),
@@ -357,7 +357,7 @@ fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
     waits(&scene.round(), "store");
 }
 
-/// Asserts that a Qdrant whose Raft state was reset is stopped while the claim is blocked.
+/// Asserts that the task kills its Qdrant, whose Raft state was reset, because `why` blocks the quorum recovery.
 #[track_caller]
 fn hindered(decision: &Decision, why: &str) {
     acts(decision, &Action::Kill);
@@ -441,7 +441,7 @@ fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
 fn a_claim_that_cannot_proceed_is_abandoned() {
     let mut scene = claimant(true);
     survivor(&mut scene, 4, |_| {});
-    // The reset Qdrant is not part of the old generation, which may resume, so it is killed first.
+    // After its Raft reset, Qdrant is outside the old generation, which may still resume, so it is killed first.
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
     let last = scene.rounds(COMPLETE * 3);
@@ -479,7 +479,7 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
     );
     assert_eq!(decision.state, NodeState::HoldsData);
     assert_eq!(decision.recovery.rests_for, Some("two".into()));
-    // While the store is unreadable the claim may have been formed, so Qdrant stays stopped.
+    // While the store is unreadable, the quorum recovery may have succeeded unnoticed, so Qdrant stays stopped.
     let store = std::mem::replace(&mut scene.seen.store, unknown());
     waits(
         &scene.rounds(3),
@@ -515,7 +515,7 @@ fn a_claimant_that_dies_is_not_waited_for() {
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
 }
 
-/// Survivor 3 has formed generation 2, and peer 2 rejoins after this one.
+/// Peer 3 has formed generation 2 by quorum recovery. This peer rejoins first, and then peer 2.
 pub fn rejoining() -> Scene {
     let mut scene = half_lost();
     scene.record_formed(&second());

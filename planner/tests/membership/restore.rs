@@ -223,7 +223,7 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     acts(&scene.round(), &Action::Wait);
 }
 
-/// Once the data label's `restore` flag is cleared, neither a failed read nor a restart makes the task wait again.
+/// Once the disk records the restore as finished, neither a failed read nor a restart makes the task wait again.
 #[test]
 fn a_finished_restore_stays_finished() {
     let mut scene = member();

@@ -1,4 +1,5 @@
-//! Tests rule R8: which survivor claims first, what blocks it, and how survivors handle failures during the recovery.
+//! Tests rule R8 (quorum recovery): which surviving peer starts it, what blocks it, and how failures during it are
+//! handled.
 
 use planner::decision::{Action, Alarm, Phase};
 use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_claim};
@@ -22,7 +23,7 @@ fn claims_within(scene: &mut Scene, rounds: u64) -> bool {
     (0..rounds).any(|_| claims_recovery(&scene.round()))
 }
 
-/// Makes survivor 2 report that it reset Raft for a failed claim, with the same commit index as this peer.
+/// Makes peer 2 report that it reset Raft for a failed quorum recovery, with the same commit index as this peer.
 fn begun(report: &mut NodeReport) {
     report.state = NodeState::HoldsData;
     report.serves = false;
@@ -46,7 +47,7 @@ fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim(
         unreachable!()
     };
     assert_eq!(behind, peers([1]), "its replicas have missed writes");
-    // A survivor that reset Raft still claims first if it has the higher commit index.
+    // A peer that has already reset Raft still starts the recovery if it has the higher commit index.
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
         begun(report);
@@ -69,7 +70,7 @@ fn entries_committed_after_its_own_reinit_do_not_raise_a_claimants_rank() {
     );
 }
 
-/// Generation 2 with survivors 1, 2 and 3, of which those in `behind` have stale data.
+/// Generation 2, formed by quorum recovery from peers 1, 2 and 3, of which those in `behind` have stale data.
 fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterIdentity {
     ClusterIdentity {
         founder: PeerId(founder),
@@ -78,7 +79,7 @@ fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterId
     }
 }
 
-/// The peers whose replicas would replace those of `us`, if all others are settled members of `formed`.
+/// The peers whose replicas would replace those of peer `us`, if all other peers have already rejoined `formed`.
 fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<PeerId> {
     let mut scene = rejoiner([1, 2, 3], true);
     scene.record_formed(formed);
@@ -273,7 +274,7 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
     assert_eq!(behind, peers([2]), "it missed the writes made since");
 }
 
-/// Makes survivor 2, which outranks this peer, report why it cannot claim.
+/// Makes peer 2, which has priority over this peer, report why it cannot start the quorum recovery.
 fn cannot(scene: &mut Scene, why: Option<&str>) {
     survivor(scene, 2, |report| {
         report.details.commit = Some(21);
@@ -286,7 +287,7 @@ fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout(
     let mut scene = half_lost();
     cannot(&mut scene, None);
     scene.rounds(COMPLETE + 2);
-    // The survivor is skipped only after it has reported for the whole loss timeout that it cannot claim.
+    // Peer 2 is skipped only after it has reported for the whole loss timeout that it cannot start the recovery.
     cannot(&mut scene, Some("its store hangs"));
     assert!(!claims_within(&mut scene, COMPLETE - 6));
     assert!(alarmed(&scene.round(), |a| matches!(a,
@@ -408,7 +409,7 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
     assert!(
         matches!(claim.action, Action::ClaimRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)))
     );
-    // The learner itself reports the quorum loss, stops for the claim, and rejoins.
+    // The learner itself reports the quorum loss, stops its Qdrant for the recovery, and rejoins.
     let mut learner = held();
     learner.seen.disk.label.as_mut().unwrap().stage = Stage::Joining;
     learner.qdrant().is_voter = false;
@@ -460,7 +461,7 @@ fn being_stopped_for_a_claim_survives_a_restart() {
     scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
     scene.seen.child = Child::Stopped;
     scene.forget_store();
-    // Without the store, DNS alone would normally let a restarted member start Qdrant, but not during a claim.
+    // Without the store, DNS alone normally lets a restarted member start Qdrant, but not during a quorum recovery.
     let decision = scene.rounds(9);
     waits(
         &decision,
@@ -536,7 +537,7 @@ fn after_raft_is_reset_a_wiped_store_keeps_the_data_and_reports_what_is_missing(
     for _ in 0..COMPLETE {
         let decision = scene.round();
         match &decision.action {
-            // The claim is written again and then abandoned, so that it can never be formed.
+            // The task writes its claim again and then abandons it, so that this generation can never be formed.
             Action::RepeatClaim => {
                 scene.identity("store", "vectors", None);
                 let mut claim = crate::scene::entry("two", Some(abandoned()));

@@ -354,7 +354,7 @@ impl World {
         self.tasks[i].disk.label = Some(DataLabel::of(formed, Stage::Member));
     }
 
-    /// Starts Qdrant on its data, after clearing any mark that it was stopped for a claim.
+    /// Starts Qdrant on its existing data, after clearing any on-disk record that it was stopped for a quorum recovery.
     fn start_member(&mut self, i: usize) {
         let store = self.store_view(&self.tasks[i]);
         let label = self.tasks[i].disk.label.as_mut();
@@ -489,11 +489,11 @@ impl World {
         }
     }
 
-    /// Whether a quorum recovery ignored a detectable task of the previous generation that commits, or that holds data
-    /// and is not listed as a survivor. A late write is exempt from the latter: it was decided before that task
-    /// resumed, and the task's data is kept.
+    /// Whether a quorum recovery overlooked a detectable task of the previous generation that can still commit, or that
+    /// holds data but is not listed as a survivor. The second case does not apply to a delayed write: it was decided
+    /// before that task resumed, and the task's data is kept.
     fn left_out(&self, formed: &ClusterIdentity, late: bool) -> bool {
-        // A claimant that was paused between its decision and the write is exempt, like a late write.
+        // If the recovering task was paused between its decision and the write, treat the write as delayed.
         let mut founders = self.tasks.iter();
         let founder = founders.find(|task| task.disk.peer_id == Some(formed.founder));
         let late = late || founder.is_none_or(|task| task.steady < STEADY);
@@ -514,8 +514,8 @@ impl World {
         })
     }
 
-    /// Whether a quorum recovery claim skips a listed survivor with a higher commit index, without that survivor having
-    /// reported for the whole timeout that it cannot claim.
+    /// Whether this task starts a quorum recovery although a surviving peer has a higher commit index, and has not
+    /// reported for the whole loss timeout that it cannot start the recovery itself.
     fn passed_over(&self, i: usize, mark: &ClaimMark) -> bool {
         let waited = self.tasks[i].memory.deferred >= TICK * u32::from(LOSS_TIMEOUT);
         let further = |task: &crate::world::Task| {

@@ -171,8 +171,8 @@ impl World {
             Fault::Cut => !task.cut,
             Fault::Unlisted => !task.unlisted,
             Fault::DnsFrozen | Fault::DnsFails => task.dns == DnsMode::Fresh,
-            // A paused joiner could join before the restarted peer has formed its claim, and would then be fenced. The
-            // model omits that case.
+            // A paused new task could join before the restarted peer has formed the next generation, and would then be
+            // fenced. The model omits that case.
             Fault::CleanShutdown { back: true, .. } if self.tasks.len() > 1 => false,
             Fault::CleanShutdown { .. } => self.ends && self.may_shut_down_cleanly(i),
             Fault::Removed => {
@@ -461,7 +461,7 @@ impl World {
         )
     }
 
-    /// Whether the task can advance a restore: it is a committing leader whose data label has the `restore` flag.
+    /// Whether the task can advance a restore: it is the leader, it can commit, and its disk records a pending restore.
     pub fn may_restore(&self, i: usize) -> bool {
         let task = &self.tasks[i];
         let marked = task.disk.label.as_ref().is_some_and(|label| label.restore);

@@ -53,7 +53,7 @@ pub enum Sabotage {
     Blind,
     /// A started restore is treated as finished.
     Hasty,
-    /// A clean shutdown is not recorded in the data label.
+    /// A clean shutdown is not recorded on the task's disk.
     Undead,
 }
 

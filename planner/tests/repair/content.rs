@@ -1,4 +1,5 @@
-//! A difference counts only when it is stable, and a repair never destroys a value that was not outvoted.
+//! Tests the comparison of replica contents: a difference counts only if it persists, and a repair overwrites only
+//! values that other replicas outvote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ fn values(hashes: &[u64]) -> Values {
     (1..).map(PeerId).zip(hashes.iter().map(digest)).collect()
 }
 
-/// The points that differ in one read of points 0, 1, …
+/// Simulates one read of points 0, 1, … from all replicas, and returns the points on which they differ.
 fn read(points: &[&[u64]]) -> BTreeMap<u64, Values> {
     let all = (0..).zip(points.iter().map(|hashes| values(hashes)));
     all.filter(|(_, values)| !agree(values)).collect()

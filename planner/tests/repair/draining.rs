@@ -513,7 +513,7 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
     );
 }
 
-/// If ECS stops a task before its drain has finished, one replica elsewhere is enough to drop the task's own.
+/// If ECS stops a task before its drain has finished, each of its replicas may be dropped if one other exists.
 #[test]
 fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     let mut view = good();

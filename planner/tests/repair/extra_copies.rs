@@ -154,7 +154,7 @@ fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
     }
 }
 
-/// The drop that is planned after this many stable iterations, each `surplus_delay` long.
+/// The replica drop, if any, that is planned after `rounds` stable iterations of `surplus_delay` each.
 fn dropped(view: &ClusterView, memory: &mut ControllerMemory, rounds: u32) -> Option<RepairAction> {
     let settings = ControllerSettings::default();
     for _ in 0..rounds {

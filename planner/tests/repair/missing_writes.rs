@@ -105,7 +105,7 @@ fn missing_writes_are_remembered_although_later_ones_hide_them() {
     assert_eq!(remember(&known, &found), all.into());
 }
 
-/// The third replica is missing points, but is the only one with a write whose writer died before replicating it.
+/// The third replica is missing points, but it alone received a write from a peer that died before replicating it.
 #[test]
 fn good_replicas_are_not_rebuilt_from_one_with_a_newer_tick_but_missing_points() {
     let behind = [ONE, TWO].into();

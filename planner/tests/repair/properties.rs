@@ -78,7 +78,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             shard.replicas.remove(peer).expect("a replica to drop");
         }
         RepairAction::Grant(grant) => {
-            // The task uses the permission immediately.
+            // The task acts on the controller's permission immediately.
             view.service.orders.grant = Some(grant.clone());
             match grant.kind {
                 GrantKind::Join => {

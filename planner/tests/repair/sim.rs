@@ -238,7 +238,7 @@ impl Sim {
         self.outside.insert(id, zone.map(Zone::from));
     }
 
-    /// Lets tasks read the controller's orders and use their permissions.
+    /// Lets a task join, become ready or quarantine its data if the controller has permitted it.
     pub fn step_tasks(&mut self) {
         let Some(grant) = self.orders.grant.clone().filter(|_| self.commits()) else {
             return;

@@ -90,7 +90,8 @@ fn a_shard_has_one_transfer_at_a_time_including_planned_ones() {
 
 const SIX: PeerId = PeerId(6);
 
-/// Peers 1 to 4 in zones a, b, c and c, and peer 6 in zone b. The shards want three replicas and have only those given.
+/// Peers 1 to 4 in zones a, b, c and c, and peer 6 in zone b. The replication factor is 3, but each shard has only the
+/// given replicas.
 fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     let mut view = good();
     live(&mut view, THREE, Liveness::Alive);

@@ -1,4 +1,4 @@
-//! Replicas that Raft lists as Active and that the controller must not count on or touch.
+//! Tests replicas that Raft lists as Active, but that the controller must not rely on or modify.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! When a task with a hung Qdrant may report unready.
+//! Tests when a task with a hung Qdrant may report itself as not ready.
 
 use std::time::Duration;
 

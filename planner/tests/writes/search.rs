@@ -9,7 +9,7 @@ use crate::rules::Setting;
 use crate::steps::Step;
 use crate::world::{World, Write};
 
-/// One in this many states, chosen by hash, is checked for acknowledging a write once all nodes have caught up.
+/// For one in this many states, chosen by hash, checks that a write is acknowledged once all nodes have caught up.
 const CAUGHT_UP_EVERY: u64 = 16;
 
 pub const NOTHING_MISSING: &str = "no acknowledged write is missing";

@@ -14,7 +14,7 @@ pub enum Step {
     InstallRaftSnapshot(usize),
     Restart(usize),
     SendCopy(usize),
-    /// The source times out waiting for a response and starts the transfer of the data again.
+    /// The source times out waiting for a response and restarts the data transfer.
     GiveUpCopy(usize),
     ReceiveCopy(usize),
     SendQueue(usize),

@@ -1,4 +1,4 @@
-//! `bench-failover`: the latency of a write sent just after the first replica of its shard has failed.
+//! `bench-failover`: the latency of a write sent just after the replica that orders its shard's writes has failed.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -40,7 +40,7 @@ pub(crate) async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
 }
 
 async fn measure(plan: &Plan, leads: bool, signal: Signal) -> Result<f64> {
-    // The first replica is on the highest peer id, and the node that bootstraps becomes the Raft leader.
+    // The replica on the highest peer id orders writes, and the node that bootstraps becomes the Raft leader.
     let (peer_ids, first) = match leads {
         true => ([3, 2, 1], 0),
         false => ([1, 2, 3], 2),

@@ -165,7 +165,7 @@ impl<'a> Bench<'a> {
         if let Some(peer) = bootstrap {
             args.extend(["--bootstrap".into(), format!("http://{peer}:6335").into()]);
         }
-        // Only a patched Qdrant requires this variable.
+        // Only our patched Qdrant requires `QDRANT_FOUNDER` to bootstrap a cluster.
         let founder = bootstrap
             .is_none()
             .then(|| ("QDRANT_FOUNDER", "true".to_owned()));

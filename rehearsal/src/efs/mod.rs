@@ -81,7 +81,7 @@ impl Efs {
         let files = Through::new(efs.real.clone(), efs.gate.clone());
         let mut config = fuser::Config::default();
         config.mount_options = vec![fuser::MountOption::FSName("rehearsal-efs".into())];
-        // Tasks may run with their own group ids, and only root can open the mount to them.
+        // Tasks may run with their own group ids, and only root can give them access to the mount.
         if nix::unistd::geteuid().is_root() {
             config.acl = fuser::SessionACL::All;
         }

@@ -10,11 +10,11 @@ use crate::repair::shard_health::{ShardHealth, crowd};
 use crate::repair::steps::spread_over_zones::crowded_first;
 use crate::repair::waiting::Waiting;
 
-/// The longest that the cluster has to be stable before an extra replica is dropped.
+/// The upper limit on how long the cluster must be stable before an extra replica is dropped.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Drops one replica from the zone with the most, or else from the most loaded peer. The cluster must first be stable
-/// for as long as peers were unavailable in total, so that a flapping peer does not cause repeated replication.
+/// Drops one replica from the zone with the most replicas, or else from the most loaded peer. The cluster must first be
+/// stable for as long as peers were unavailable in total, so that a flapping peer does not cause repeated replication.
 pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let extra = &view.service.extra;

@@ -44,7 +44,7 @@ pub(crate) fn replace_missing_copies(builder: &mut PlanBuilder<'_>) -> bool {
     }) || each_degraded(builder, resync)
 }
 
-/// Rebuilds replicas that are proven to be missing data from a complete replica.
+/// Rebuilds replicas that are known to be missing data, using a complete replica as the source.
 pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
@@ -172,7 +172,7 @@ fn replicate(
         blocked &= !can_transfer;
         if !can_transfer && only.is_none() && !builder.memory.is_slow(builder.settings, place.peer)
         {
-            // Rebalancing would later move the replica off the next best target, so wait for this one.
+            // Wait for this busy target: rebalancing would later move the replica off any other one.
             return false;
         }
     }

@@ -23,7 +23,7 @@ use crate::shutdown::hand_over::{is_out_of_cluster, other_members, short_wait};
 /// The final backup proceeds without an unreachable peer after this many `short_wait` periods, since that peer may have
 /// had a shorter stop timeout. A member that keeps serving for as long is assumed not to be stopping.
 const GRACE_WAITS: u32 = 2;
-/// The longer wait for an unreachable peer while a probe is inconclusive, because the peer may be at that address.
+/// Replaces `GRACE_WAITS` while the probe of any address is inconclusive, because the unreachable peer may be there.
 const GRACE_WAITS_IN_DOUBT: u32 = 4;
 
 /// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
@@ -98,8 +98,8 @@ pub enum SharedBackupWaits {
 }
 
 impl SharedShutdown {
-    /// Decides one iteration. `passed` is the time since the previous one, and `own` describes this node at the time
-    /// the others were probed.
+    /// Decides what this task does next. `passed` is the time since the previous call, and `own` describes this node at
+    /// the time the others were probed.
     pub fn verdict(
         &mut self,
         settings: &Settings,
@@ -143,7 +143,7 @@ impl SharedShutdown {
         let mut others_open = others
             .iter()
             .filter(|(_, report)| report.details.shut.is_none() && !is_new(report));
-        // Wait for peers that are open to clients before checking leadership: it applies whichever node leads.
+        // Check for peers that still accept clients first: they block the backup whichever node is the leader.
         if let Some((peer, _)) = others_open.next() {
             return SharedBackupDecision::Wait(SharedBackupWaits::Open(*peer));
         }

@@ -1,7 +1,7 @@
-//! `bench-large`: a backup, a repair and a restore of many gigabytes, to compare with those of a few.
+//! `bench-large`: times a backup, a repair and a restore of many gigabytes, for comparison with smaller data sets.
 //!
-//! The disk must hold three times the data. To keep it at that, there are two replicas. The data is payload, which
-//! Qdrant ingests fastest.
+//! The disk must hold three times the data size; the replication factor is 2 to stay within that. The data is mostly
+//! payload, which Qdrant ingests fastest.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -59,7 +59,7 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize, points: u64) ->
     Ok(ExitCode::SUCCESS)
 }
 
-/// Copies the disks of all tasks at once and syncs the copies. Returns the seconds.
+/// Copies the disks of all tasks concurrently and syncs the copies. Returns the duration in seconds.
 async fn copy_disks(loaded: &Loaded) -> Result<f64> {
     async fn run(command: &mut Command) -> Result<()> {
         ensure!(command.status().await?.success(), "{command:?} failed");

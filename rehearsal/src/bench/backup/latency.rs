@@ -21,13 +21,14 @@ use crate::report::figures::Spread;
 
 /// Writes per second.
 const RATE: u32 = 100;
-/// Five windows hold 10,000 writes each way. With fewer, one stall is the whole 99th percentile.
+/// The length of one measurement window. Five windows give 10,000 writes per variant; with fewer writes, a single stall
+/// would determine the 99th percentile.
 const WRITE_WINDOW: Duration = Duration::from_secs(20);
 const SEARCH_WINDOW: Duration = Duration::from_secs(4);
 /// A pause after each window, so that its load does not spill into the next.
 const BETWEEN: Duration = Duration::from_secs(2);
 
-/// The spread, in milliseconds, of the windows' medians and 99th percentiles.
+/// The median and 99th percentile latency in milliseconds, each as a range over the measurement windows.
 #[derive(Debug, Serialize)]
 pub(super) struct Latency {
     writes_per_second: u32,
@@ -37,14 +38,14 @@ pub(super) struct Latency {
     with_p99_ms: Option<Spread>,
     streamed_p50_ms: Option<Spread>,
     streamed_p99_ms: Option<Spread>,
-    /// The ratio of the medians.
+    /// The median latency during a backup, relative to that without one.
     p50_ratio: Option<f64>,
     p99_ratio: Option<f64>,
     /// The duration of the backups during the measurement, in seconds.
     set_s: Option<Spread>,
 }
 
-/// Writes at a steady rate.
+/// A client that writes at a steady rate.
 pub(super) struct Steady {
     direct: Direct,
     hosts: Vec<String>,

@@ -47,7 +47,7 @@ pub(crate) struct Amount {
     pub dimensions: usize,
 }
 
-/// All results.
+/// All results of the backup benchmark.
 #[derive(Debug, Serialize)]
 struct Figured {
     format: u32,
@@ -184,14 +184,14 @@ async fn backup(world: &World, collection: Option<&str>) -> Result<Backup> {
                 backup.files()?;
                 return Ok(backup);
             }
-            // Durations come from the files' times, so faster polling would only disturb the measurement.
+            // Durations come from file timestamps, so faster polling would only disturb the measurement.
             _ => tokio::time::sleep(timing::LOOK).await,
         }
     }
     bail!("no backup after {LIMIT:?}");
 }
 
-/// The size of one replica of everything in the backup.
+/// The total size in bytes of the backup's shard files.
 fn size_of(backup: &Backup) -> u64 {
     let collections = backup
         .manifest
@@ -203,7 +203,7 @@ fn size_of(backup: &Backup) -> u64 {
         .sum()
 }
 
-/// A cluster with the collection in it.
+/// A cluster that holds the benchmark's collection.
 struct Loaded {
     world: World,
     direct: Direct,

@@ -1,7 +1,7 @@
 //! The baseline of the restore benchmarks: what an operator would do with a running cluster of plain Qdrants.
 //!
-//! It creates each collection and recovers all its replicas at once. The files come over HTTP, as the entrypoint's do,
-//! or from each Qdrant's snapshots directory, where a hard link stands for a shared directory.
+//! It creates each collection and recovers all its replicas at once. The files are served over HTTP, as with the
+//! entrypoint, or hard-linked into each Qdrant's snapshots directory to simulate a shared directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -27,7 +27,7 @@ use crate::timing;
 use crate::world::backups::Backup;
 use crate::world::{Plan, World};
 
-/// The size of one read of the HTTP server.
+/// The size of the chunks in which the HTTP server reads a file.
 const PIECE: usize = 256 * 1024;
 const SNAPSHOT: &str = "baseline.snapshot";
 
@@ -75,8 +75,8 @@ impl Files {
         })
     }
 
-    /// Restores `at_once` collections at a time, each with at least `points` points. Returns the seconds from the
-    /// first creation until all replicas are Active and have equal counts.
+    /// Restores `at_once` collections at a time, each with at least `points` points. Returns the time in seconds from
+    /// creating the first collection until all replicas are Active and have equal point counts.
     pub(super) async fn restore(
         &self,
         plan: &Plan,
@@ -186,7 +186,7 @@ impl Files {
     }
 }
 
-/// Serves a folder over HTTP until it is dropped.
+/// Serves a directory over HTTP until it is dropped.
 struct Server {
     address: std::net::SocketAddr,
     _task: AbortOnDropHandle<()>,
@@ -202,7 +202,7 @@ impl Server {
             .route("/{*file}", axum::routing::get(give))
             .with_state(folder);
         let served = tokio::spawn(async move {
-            // It ends with the measurement.
+            // The server runs until the measurement ends, so its result is ignored.
             let _ = axum::serve(listener, app).await;
         });
         Ok(Self {

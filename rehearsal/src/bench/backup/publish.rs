@@ -1,4 +1,5 @@
-//! What a backup costs after 1 % new points, beside Qdrant's full streams of the same shards.
+//! Measures the cost of a backup after adding 1 % new points, compared with streaming full snapshots of the same
+//! shards.
 
 use std::time::Instant;
 
@@ -14,10 +15,10 @@ const NEW: u64 = 1 << 40;
 #[derive(Debug, Serialize)]
 pub(super) struct Publishing {
     pub(super) set_bytes: u64,
-    /// The time from plan to manifest, for the first backup and for the later ones.
+    /// The duration of the first backup in seconds, from plan to manifest. `set_s` is the same for the later backups.
     first_s: f64,
     set_s: Option<Spread>,
-    /// Qdrant's streams alone.
+    /// The time in seconds to stream the same shard snapshots from Qdrant without storing them.
     streams_s: Option<Spread>,
     read_percent: Option<Spread>,
     added_percent: Option<Spread>,

@@ -1,4 +1,4 @@
-//! Measures a disaster recovery, beside the same files restored into plain Qdrants.
+//! Measures a disaster recovery, compared with restoring the same files into Qdrant nodes without the entrypoint.
 
 use std::time::Instant;
 
@@ -15,14 +15,14 @@ use crate::timing;
 use crate::world::backups::Backup;
 use crate::world::{Plan, World};
 
-/// Durations in seconds.
+/// The results of the restore benchmark, with durations in seconds.
 #[derive(Debug, Serialize)]
 pub(super) struct Restoring {
     /// From `restore.begun` to `restore.finished` in the controller's log.
     ours_s: Option<Spread>,
     /// From the total loss until all tasks are ready, including the time to detect the loss.
     loss_to_serving_s: Option<Spread>,
-    /// How old the newest backup was at the loss.
+    /// The age of the newest backup when the cluster was lost.
     age_s: Option<Spread>,
     /// The time to detect the loss.
     silence_s: f64,
@@ -106,7 +106,7 @@ impl Restoring {
     }
 }
 
-/// Kills every task and its disk, then waits until the cluster serves this backup, which is the newest.
+/// Kills every task and deletes its disk, then waits until the cluster serves the data of `backup`, the newest backup.
 pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
     let tasks = world.ecs.running();
     let (wanted, last) = (tasks.len(), tasks.iter().map(|task| task.number).max());

@@ -1,5 +1,5 @@
-//! `bench-slow-store`: the throughput of one task's first backup and restore when each store request takes 20 ms,
-//! beside the same store without the delay, which shows the machine's limit.
+//! `bench-slow-store`: the throughput of one task's first backup and restore when each store request takes 20 ms. The
+//! baseline is the same store without the delay, which shows the machine's limit.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ pub(crate) async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the seconds from the first load until the job has finished.
+/// Runs a manual restore, and returns the time in seconds from when it starts loading shards until it finishes.
 async fn restore(world: &World, ask: &Ask) -> Result<f64> {
     let task = world.leader().map_err(broken)?;
     let client = observe::ask::client()?;

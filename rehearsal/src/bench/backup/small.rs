@@ -1,4 +1,5 @@
-//! `bench-small`: a disaster recovery of many small collections, beside the best parallelism on plain Qdrant.
+//! `bench-small`: times a disaster recovery of many small collections, compared with a scripted restore into plain
+//! Qdrant at its fastest concurrency level.
 
 use std::process::ExitCode;
 
@@ -16,7 +17,7 @@ const WEIGHT: Weight = Weight {
     payload: 0,
 };
 const POINTS: u64 = 20;
-/// The first run tries each parallelism, and the later runs use the best.
+/// How many collections the baseline restores concurrently. The first run tries each value; later runs use the fastest.
 const AT_ONCE: [usize; 3] = [2, 8, 32];
 
 pub(crate) async fn main(
