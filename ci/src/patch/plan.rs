@@ -230,7 +230,7 @@ fn assess(
         }
         _ => None,
     };
-    // The pattern matches here, only not the expected number of times, so the code has not moved elsewhere.
+    // The pattern still matches here, just not the expected number of times, so the code has not moved.
     if let (Some(Found::Places(places)), Some(counted)) = (&found, &counted)
         && !places.is_empty()
     {
@@ -270,8 +270,8 @@ fn assess(
     Ok((verdict, format!("{what}; {near}"), vec![]))
 }
 
-/// Where upstream already has the hook's change, if it does. It searches the file on disk, to ignore the edits of
-/// earlier hooks. It also ignores this hook's own edit, in case the tree is patched but has lost its state file.
+/// Returns where upstream already has the hook's change, if it does. Searches the file on disk, to ignore the edits of
+/// earlier hooks. Also ignores this hook's own edit, in case the tree is patched but has lost its state file.
 fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     let (Some(has), Some(text)) = (&hook.upstream_has, tree.read(&hook.file)?) else {
         return Ok(None);

@@ -35,7 +35,7 @@ pub(crate) enum Kind {
     Made,
     /// The backup has neither a manifest nor a tombstone.
     Unfinished,
-    /// The folder is empty, foreign or unreadable.
+    /// The backup's directory is empty or unreadable, or belongs to another cluster.
     Other,
 }
 
@@ -227,7 +227,7 @@ impl BackupCatalog {
         self.loaded.is_some_and(fresh)
     }
 
-    /// The time since which every reload has found an unreadable backup, or `None` if all backups are readable.
+    /// When the current run of reloads with an unreadable backup began, or `None` if all backups are readable.
     pub(crate) fn unread_since(&self) -> Option<Instant> {
         self.unread_since
     }

@@ -21,8 +21,8 @@ pub(super) const FILE: &str = "cluster.json";
 pub(super) struct ClusterSettings {
     /// The cluster's quotas, as the request body for Qdrant's `PUT /quotas`.
     pub(super) quotas: Option<Value>,
-    /// The replica counts of shards that exceed their collection's replication factor. Qdrant does not store the
-    /// replication factor of a shard key.
+    /// The replica count of each shard that has more replicas than its collection's replication factor. This is needed
+    /// because Qdrant does not store the replication factor of a shard key.
     pub(super) copies: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
 }
 

@@ -26,12 +26,12 @@ pub enum BackupStoreError {
     /// A record would fail validation when read back, which is a bug. Nothing was written.
     #[error("refusing to write an invalid backup record; please report this bug")]
     Unbelievable(#[source] refusal::RecordRefusal),
-    /// A backup folder has too many files to list.
+    /// A backup directory has too many files to list.
     #[error(
         "more than {limit} files in {path}; move out the files that are not part of the backup"
     )]
     TooMany {
-        /// The folder's path in the store.
+        /// The directory's path in the store.
         path: String,
         /// The maximum number of files.
         limit: usize,

@@ -54,10 +54,10 @@ pub(crate) struct FinalBackup {
     pub party: Party,
     /// The published status, from which the other tasks learn the ID of the running backup.
     pub shared_status: channel::Sender<SharedStatus>,
-    /// How the backup is made. Except for `Together`, other nodes cannot reach the local Qdrant, and this task uploads
-    /// its replicas inline.
+    /// Whether this task makes the backup alone or with others. If alone, other nodes cannot reach the local Qdrant,
+    /// and this task uploads its replicas inline.
     pub way: FinalBackupWay,
-    /// The data label on this task's disk, which names the store and generation.
+    /// The on-disk record of which store and generation this task's data belongs to.
     pub label: DataLabel,
     /// Whether to store shards in the restic repository.
     pub repository: bool,

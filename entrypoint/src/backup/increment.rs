@@ -27,7 +27,7 @@ const TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
 const MANIFEST: &str = "segment_manifest.json";
 /// In the archive, this file follows all the files listed in the segment's manifest.
 const STATE: &str = "segment.json";
-/// The name of a shard's snapshot file within its folder in the restic snapshot.
+/// The name of a shard's snapshot file within its directory in the restic snapshot.
 const SHARD: &str = "shard.snapshot";
 
 /// What a task remembers of its last backup of a shard.

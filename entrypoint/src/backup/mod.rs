@@ -29,7 +29,7 @@
 //! | [`serve_file`] | serves backup files to the local Qdrant through the control port |
 //! | `other_store` | another cluster's store, opened read-only for a restore |
 //! | [`serve_other_store`] | serves files from that store to the local Qdrant |
-//! | [`verify`] | verification: rereads files and restores them into a scratch Qdrant |
+//! | [`verify`] | verification: rereads files and test-restores them into a temporary Qdrant |
 //! | `sample_points` | samples points of a shard to compare with a test restore |
 //! | [`check_files`] | checks the files of a backup against its manifest |
 //! | [`pin`] | protects a backup from deletion |
@@ -88,7 +88,7 @@ pub use ::repository::OPEN;
 use crate::config::{BackupInterval, Config};
 use crate::store::{BadKey, Key};
 
-/// The store key of an entry in a backup. It always lies inside that backup's folder.
+/// The store key of an entry in a backup. The key is always inside that backup's directory.
 fn key(backup: BackupId, entry: BackupEntry) -> Result<Key, BadKey> {
     Key::new(format!(
         "{}/{}",

@@ -1,6 +1,6 @@
 //! Pins a backup to protect it from deletion, and unpins it.
 //!
-//! A pin is a record in the backup's folder, created exclusively. Deletion writes a tombstone and then checks for a
+//! A pin is a record in the backup's directory, created exclusively. Deletion writes a tombstone and then checks for a
 //! pin; pinning writes the pin and then checks for a tombstone. In a race, at least one side therefore sees the other.
 
 use anyhow::{Context, Result, anyhow, bail};

@@ -2,8 +2,8 @@
 //! tombstone last, so that an interrupted deletion can be recognised.
 //!
 //! Just before its deletion each backup is read again, and must be unchanged since the retention decision. Unrecognised
-//! files are never deleted, and keep their folder in place. Backups that are kept are cleaned of the leftovers of
-//! interrupted writes.
+//! files are never deleted, so their directory stays too. In retained backups, only the temporary files of interrupted
+//! writes are removed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ use crate::store::StoreError;
 /// The number of files listed at a time. Listing is slow, because each file's size is a separate request.
 const BATCH: usize = 500;
 const PINNED: &str = "it has been pinned, or its pin cannot be read";
-/// The maximum number of kept backups that are cleaned of leftovers in one pass.
+/// The maximum number of retained backups from which one pass removes leftover temporary files.
 const MAX_SWEPT_PER_PASS: usize = 4;
 
 /// Deletes backups of one store.
@@ -110,7 +110,7 @@ impl Pruner {
                 problems.push(format!("Not deleting backup {backup}: {why:#}"));
                 continue;
             }
-            // The tombstone of an aborted backup must stay while its scheduled time could still be retried.
+            // Keep the tombstone of an aborted backup for as long as the scheduler could still retry its time slot.
             let settled = catalog.newest().is_some_and(|newest| backup < newest)
                 && catalog
                     .state_of(backup)
@@ -153,7 +153,7 @@ impl Pruner {
         problems
     }
 
-    /// Removes the leftovers of interrupted writes from some of the kept backups. Each backup is cleaned only once,
+    /// Removes the leftovers of interrupted writes from some of the retained backups. Each backup is cleaned only once,
     /// because nothing is uploaded to it after it has ended. Returns a message for each failure.
     async fn sweep(&mut self, kept: &[&KnownBackup], catalog: &BackupCatalog) -> Vec<String> {
         let (interval, newest) = (self.settings.interval, catalog.newest());
@@ -194,7 +194,7 @@ impl Pruner {
         older: Duration,
     ) -> Result<bool, StoreError> {
         let left = self.backup_store.clear(backup.id, older).await?;
-        // Remove directories only for an empty backup folder: a real backup may be receiving a verification record.
+        // Remove directories only if the backup is empty: a verification may be writing its record to a real backup.
         if left == 0 && backup.state == BackupState::Bare {
             self.backup_store.remove_empty_folders(backup.id).await?;
         }
@@ -266,8 +266,8 @@ impl Pruner {
         Ok(true)
     }
 
-    /// Whether the tombstone is old enough to be removed: no task can still write a late file, and the backup's
-    /// scheduled time cannot be retried.
+    /// Whether the tombstone is old enough to be removed: no task can still write a late file, and the scheduler can no
+    /// longer retry the backup's time slot.
     fn is_old(&self, kind: Kind, since: Instant) -> bool {
         kind == Kind::Tombstoned && since.elapsed() >= settles_after(self.settings.interval)
     }

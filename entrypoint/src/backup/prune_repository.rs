@@ -30,7 +30,7 @@ pub(super) struct RepositoryPruning {
     under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
     /// Why the last prune failed, if the cause needs an operator.
     stuck: Option<String>,
-    /// For each backup that has a restic snapshot but no folder in the store, when the folder was first found missing.
+    /// For each backup that has a restic snapshot but no directory in the store, when that was first noticed.
     missing_since: BTreeMap<BackupId, Instant>,
 }
 

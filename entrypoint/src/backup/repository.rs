@@ -1,4 +1,4 @@
-//! The backup repository: a restic repository in the store's `restic/` folder.
+//! The backup repository: a restic repository in the store's `restic/` directory.
 //!
 //! This module knows nothing about individual backups and their layout; see [`super::store`] for those.
 
@@ -17,7 +17,7 @@ use crate::log::chain;
 use crate::runtime::status::BackupBytes;
 use crate::store::{BlobReader, Key, Prefix, Store, StoreError, remove_leftovers};
 
-/// The repository's folder in the store.
+/// The repository's directory in the store.
 pub(super) const FOLDER: &str = "restic";
 
 /// The size of the read buffer.

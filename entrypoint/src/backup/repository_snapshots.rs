@@ -97,8 +97,8 @@ impl BackupStore {
         let (about, mut root) = (about(manifest)?, root(manifest)?);
         let again = settings.is_none();
         root.extend(settings.map(|it| file(FILE, it)).transpose()?);
-        // Keep other restic snapshots of the same backup, because their manifest may be the one that was stored. They
-        // are deleted with the backup.
+        // Keep any other restic snapshots of this backup, because the manifest that ends up in the store may belong to
+        // one of them. They are deleted with the backup.
         let keep = move |restic: &BackupRepository| {
             let kept = restic.open()?.keep(about, root, again);
             kept.map(drop).map_err(translated)
@@ -163,7 +163,7 @@ fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
         file("backup.json", manifest)?,
         Node::Folder("collections".to_owned(), complete),
     ];
-    // Put incomplete collections in their own folder, so that a restic user does not mistake them for complete ones.
+    // Put incomplete collections in their own directory, so that restic users do not mistake them for complete ones.
     if !incomplete.is_empty() {
         root.push(Node::Folder("incomplete".to_owned(), incomplete));
     }
@@ -192,7 +192,7 @@ fn file(name: &str, content: &impl Serialize) -> Result<Node, StoreError> {
     Ok(Node::File(name.to_owned(), content))
 }
 
-/// Escapes a collection name for use as a folder name. Qdrant has accepted names that are invalid in a path.
+/// Escapes a collection name for use as a directory name. Qdrant has accepted names that are invalid in a path.
 fn folder(name: &CollectionName) -> String {
     match name.0.as_str() {
         "." => "%2E".to_owned(),

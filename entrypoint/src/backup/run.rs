@@ -317,8 +317,8 @@ impl BackupRun<'_> {
         sources
     }
 
-    /// A shard key that `replicate_points` is filling is omitted from a backup. Fails if an earlier backup contains
-    /// such a key: it then holds its own points, and the collection would be incomplete without them.
+    /// Backups omit a shard key while `replicate_points` is filling it. This check fails if an earlier backup contains
+    /// such a key, because the key then has points of its own, and the backup would be incomplete without them.
     async fn promoted_keys_are_new(
         &self,
         name: &CollectionName,

@@ -79,12 +79,12 @@ struct Shared {
     pruning: Pool,
 }
 
-/// The contents of a backup's folder.
+/// The contents of a backup's directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupFiles {
     /// The files that belong to the backup, with their sizes in bytes, sorted.
     pub ours: Vec<(BackupEntry, u64)>,
-    /// The paths of unrecognized files. They are never deleted, so they keep the folder from being removed.
+    /// The paths of unrecognized files. They are never deleted, so they keep the directory from being removed.
     pub foreign: Vec<String>,
     /// Whether the listing is complete rather than cut off at a limit.
     pub complete: bool,
@@ -194,7 +194,7 @@ impl BackupStore {
         !self.shared.records.stuck().is_empty()
     }
 
-    /// Lists the folders whose name is a backup id. Only their records show whether they are valid backups.
+    /// Lists the directories whose name is a backup id. Only their records show whether they are valid backups.
     ///
     /// # Errors
     /// A store error: [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
@@ -282,7 +282,7 @@ impl BackupStore {
             .collect())
     }
 
-    /// Lists a backup's folder recursively, without the temporary files of interrupted writes.
+    /// Lists a backup's directory recursively, without the temporary files of interrupted writes.
     ///
     /// # Errors
     /// [`BackupStoreError::TooMany`] instead of a partial listing; otherwise as [`BackupStore::backups`].
@@ -336,7 +336,7 @@ impl BackupStore {
         Ok(inside)
     }
 
-    /// Removes one entry of a backup, and any folders that this leaves empty. Returns `false` if the entry did not
+    /// Removes one entry of a backup, and any directories that this leaves empty. Returns `false` if the entry did not
     /// exist. The planner decides what may be removed, and in which order.
     ///
     /// # Errors
@@ -349,8 +349,8 @@ impl BackupStore {
         .await
     }
 
-    /// Removes the temporary files of interrupted writes from a backup's folder, if none was modified within `older`.
-    /// Returns how many remain. The planner decides for which backups this is safe.
+    /// Removes the temporary files of interrupted writes from a backup, if none was modified within `older`. Returns
+    /// how many remain. The planner decides for which backups this is safe.
     ///
     /// # Errors
     /// As [`BackupStore::create`].
@@ -362,8 +362,8 @@ impl BackupStore {
         .await
     }
 
-    /// Removes a backup's empty folders. A concurrent writer would have to recreate its folder, so use this only for
-    /// backups that are being deleted and for folders that never became a backup.
+    /// Removes a backup's empty directories. A concurrent writer would have to recreate its directory, so use this only
+    /// for backups that are being deleted and for directories that never became a backup.
     ///
     /// # Errors
     /// As [`BackupStore::create`].
@@ -380,8 +380,8 @@ impl BackupStore {
     }
 
     /// Starts writing one peer's replica of a shard: into the repository if `repository` gives the shard's directory in
-    /// Qdrant's storage, otherwise into the backup's folder. One file is written at a time; the call waits for its turn
-    /// up to the file timeout.
+    /// Qdrant's storage, otherwise as a plain file. Files are written one at a time, and the call waits up to the file
+    /// timeout for its turn.
     ///
     /// # Errors
     /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::Stuck`] immediately while an earlier
@@ -414,9 +414,9 @@ impl BackupStore {
         FileWriter::begin(written, call, target, key, self.niceness).await
     }
 
-    /// Opens a file from this backup's manifest, in the backup's folder or in the repository. Returns `None` if it does
-    /// not exist. Concurrent reads are limited, and the call waits up to `longest` for a slot. The caller must check
-    /// that the backup is valid.
+    /// Opens a file from this backup's manifest, in the backup's directory or in the repository. Returns `None` if it
+    /// does not exist. Concurrent reads are limited, and the call waits up to `longest` for a slot. The caller must
+    /// check that the backup is valid.
     ///
     /// # Errors
     /// [`FileError::Stuck`] immediately while all reader threads hang; [`FileError::Occupied`]; [`FileError::Hangs`];
@@ -551,7 +551,7 @@ impl BackupStore {
     }
 }
 
-/// The path of `key` relative to a backup's folder.
+/// The path of `key` relative to a backup's directory.
 fn path_in_backup<'a>(folder: &str, key: &'a Key) -> Option<&'a str> {
     key.as_str().strip_prefix(folder)?.strip_prefix('/')
 }

@@ -55,7 +55,8 @@ impl LeaderJob for Canary {
             if clean && self.pause != Pause::Off {
                 self.run_scheduled().await;
             }
-            // Clean up again: the controller cannot see a canary collection, whose replicas keep a dead peer in Raft.
+            // Clean up again: the controller ignores canary collections, so their replicas would block the removal of a
+            // dead peer.
             *due = self.next(clean && self.clean().await);
         }
         // Wake up early, because a manual run that leaves a collection behind makes the next step due sooner.

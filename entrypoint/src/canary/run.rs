@@ -19,7 +19,8 @@ use crate::qdrant::other_qdrant::qdrant_of;
 
 /// The timeout of a canary request. A client would consider a slower response an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most replicas that a canary collection gets. With more, a run would mostly measure consensus, not the nodes.
+/// The maximum number of replicas in a canary collection. With more, a run would mostly measure consensus, not the
+/// nodes.
 const MAX_REPLICAS: usize = 12;
 
 /// A peer and the client for its Qdrant.

@@ -1,4 +1,4 @@
-//! Prints a command's output. Unlike the standard macros, these do not panic when the reader has gone, as in `| head`.
+//! Prints a command's output. Unlike the standard macros, these do not panic on a closed pipe, as with `| head`.
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
@@ -20,8 +20,8 @@ macro_rules! errln {
 
 pub(super) use {errln, out, outln};
 
-/// After a broken pipe the command continues, so that its exit code still reports the result. Any other error ends the
-/// process, because a script must not take truncated output for complete.
+/// Writes to standard output. After a broken pipe the command continues, so that its exit code still reports the
+/// result. Any other error ends the process, so that a script does not mistake truncated output for a complete result.
 pub(super) fn to_stdout(text: Arguments<'_>) {
     let mut stdout = io::stdout().lock();
     match stdout.write_fmt(text).and_then(|()| stdout.flush()) {

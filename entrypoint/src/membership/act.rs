@@ -165,8 +165,9 @@ impl ActionRunner<'_> {
         }
     }
 
-    /// Writes the store identity, the local data label and the claim, in that order. After a crash the data label shows
-    /// how to continue, and a delayed write of the claim is still recognized as this task's.
+    /// Claims a generation: writes the store identity, a label on the local disk, and then the claim in the store.
+    /// After a crash the label shows how to continue, and a delayed write of the claim is still recognized as this
+    /// task's.
     async fn claim(
         &mut self,
         number: u64,
@@ -298,8 +299,8 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Permanently clears the data label's flag for an unfinished restore. That is safe because the cluster metadata
-    /// never reverts a finished restore.
+    /// Permanently clears the on-disk flag for an unfinished restore. That is safe because the cluster metadata never
+    /// reverts a finished restore.
     fn restored(&self) -> Result<(), ActError> {
         let label = self.disk.observe()?.label;
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
@@ -317,7 +318,7 @@ impl ActionRunner<'_> {
         uri: &str,
     ) -> Result<(), ActError> {
         let wanted = DataLabel::of(formed, Stage::Joining);
-        // Write the data label before starting Qdrant, so that data never exists without a label.
+        // Record the generation on disk before starting Qdrant, so that there is never data of an unknown generation.
         if label != Some(&wanted) {
             self.disk.write_label(&wanted)?;
         }

@@ -407,7 +407,7 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
     assert_eq!(fixture.label().unwrap().held, Some(held));
     other.abandon(2, "too slow").await.unwrap();
-    // Starting Qdrant fails in this test, but the hold mark is removed from the data label before that.
+    // Starting Qdrant fails in this test, but the on-disk marker that keeps it stopped is removed before that.
     let failed = fixture.act(Action::StartMember).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
     assert_eq!(fixture.label().unwrap().held, None);

@@ -80,8 +80,8 @@ impl ActionRunner<'_> {
         Ok(self.qdrant.start(Start::Reinit).await?)
     }
 
-    /// Stops Qdrant because another task has claimed a quorum recovery. First writes a hold mark to the data label, so
-    /// that Qdrant stays stopped if the entrypoint restarts.
+    /// Stops Qdrant because another task is leading a quorum recovery. First records that on disk, so that Qdrant stays
+    /// stopped if the entrypoint restarts.
     pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
         let mut label = self.disk.observe()?.label;
         let label = label
@@ -103,7 +103,7 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Removes the hold mark that `stop_for_claim` wrote to the data label, if any, before Qdrant is restarted.
+    /// Removes the on-disk marker with which `stop_for_claim` keeps Qdrant stopped, if any, before Qdrant is restarted.
     pub(crate) async fn clear_hold(&mut self, seen: &Observation) -> Result<(), ActError> {
         if seen.disk.label.as_ref().is_none_or(|s| s.held.is_none()) {
             return Ok(());
@@ -163,7 +163,7 @@ impl ActionRunner<'_> {
             };
             self.disk.write_label(&DataLabel {
                 rejoin: Some(mark),
-                // This task may know that the restore has finished even if the claimant did not.
+                // This task may know that the restore has finished even if the quorum recovery's leader did not.
                 restore: formed.restore && label.restore,
                 ..DataLabel::of(formed, Stage::Joining)
             })?;

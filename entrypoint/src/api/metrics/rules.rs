@@ -1,5 +1,5 @@
-//! Generates Prometheus rules and CloudWatch alarms from the alarm list. Adds two alarms that no task can raise
-//! itself: that no task reports metrics, and that no task is ready.
+//! Generates Prometheus rules and CloudWatch alarms from the alarm list. Adds two alarms that tasks cannot raise
+//! themselves: one for missing metrics, and one for when no task is ready.
 
 use std::fmt::Write;
 

@@ -13,7 +13,7 @@ use crate::store::{BlobReader, Key, Op, StoreError};
 /// buffers: one being read, one queued, and one with the consumer.
 const PIECE: usize = 256 * 1024;
 
-/// Opens the file for a key, in the backup's folder or in the repository. It may block indefinitely.
+/// Opens the file for a key, in the backup's directory or in the restic repository. May block indefinitely.
 pub(in crate::backup) type Opener =
     Box<dyn FnOnce(&Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> + Send>;
 

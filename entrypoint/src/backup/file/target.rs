@@ -1,4 +1,4 @@
-//! Where a shard snapshot is stored: as a plain file in the backup's folder, or in the restic repository.
+//! Where a shard snapshot is stored: as a plain file in the backup's directory, or in the restic repository.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::backup::repository::{BackupRepository, translated};
 use crate::store::{BlobWriter, Key, Store, StoreError};
 
 pub(in crate::backup) enum Target {
-    /// A plain file in the backup's folder.
+    /// A plain file in the backup's directory.
     File(Arc<dyn Store>),
     /// The repository, and the shard's directory in Qdrant's storage.
     Repository(Arc<BackupRepository>, PathBuf),

@@ -15,7 +15,8 @@ use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 use crate::qdrant::other_qdrant::qdrant_of;
 
-/// Runs last, because quotas could reject the restored data. Quotas from the tasks' own configuration take precedence.
+/// Restores the cluster's quotas, unless the tasks already configure their own. This runs last, because quotas could
+/// reject the restored data.
 pub(super) async fn restore_quotas(
     context: &RestoreContext,
     manifest: &BackupManifest,

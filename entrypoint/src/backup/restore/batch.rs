@@ -24,9 +24,10 @@ use super::progress::Progress;
 use crate::backup::serve_file;
 use crate::events;
 
-/// Raft applies creations one after the other, and a long queue would delay its health probes.
+/// The maximum number of collections created concurrently. Raft applies them one at a time, and a long queue would
+/// delay the test writes that check its health.
 const CREATIONS: usize = 4;
-/// As many files as a task reads from the store at a time.
+/// The maximum number of replicas that one task loads concurrently. Matches its limit of concurrent file reads.
 const LOADS_PER_TASK: usize = 4;
 
 /// A collection in a backup, and the name under which it is restored.
@@ -53,12 +54,12 @@ impl Source<'_> {
     }
 }
 
-/// What the collections of one batch share.
+/// State shared by the collections of one batch.
 pub(super) struct Batch<'a> {
     pub(super) sources: &'a [Source<'a>],
     pub(super) progress: Progress<'a>,
     pub(super) creations: Semaphore,
-    /// Both reads cover all collections, so one read per replica would take quadratic time.
+    /// This read and `survey` cover all collections, so repeating them for each replica would take quadratic time.
     pub(super) identities: Coalesced<BTreeMap<String, CollectionIdentity>>,
     pub(super) survey: Coalesced<ClusterView>,
     loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
@@ -75,15 +76,15 @@ impl Batch<'_> {
 /// The collections of a batch that already exist.
 #[derive(Default)]
 pub(super) struct Existing {
-    /// Each with its uuid.
+    /// The partly restored collections whose restore can be resumed, with their uuids.
     resumable: BTreeMap<CollectionName, String>,
-    /// The caller deletes these before the batch starts, if the planner allows it.
+    /// The collections that cannot be resumed. The caller deletes them before the batch starts, if that is safe.
     pub(super) leftovers: Vec<CollectionName>,
 }
 
-/// How the collections of a batch ended.
+/// The result of restoring a batch of collections.
 pub(super) struct Outcome<R> {
-    /// The record with the restored collections, if there are any. It is not written yet.
+    /// The updated restore record, which has not been written yet. `None` if there is nothing to update.
     pub(super) record: Option<R>,
     pub(super) failures: Vec<(CollectionName, StepError)>,
 }
@@ -142,7 +143,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
         Ok(verdict.is_ok())
     }
 
-    /// Fails while a replica of the collection is being loaded. This precedes each deletion of a restore's collection.
+    /// Fails while a replica of the collection is being loaded. A restore calls this before it deletes a collection.
     pub(super) async fn ensure_not_loading(&self, name: &CollectionName) -> StepResult<()> {
         let identity = self.context.identities().await?.remove(&name.0);
         let Some(uuid) = identity.and_then(|identity| identity.uuid) else {
@@ -154,8 +155,8 @@ impl<R: RestoreRecord> Restore<'_, R> {
         })
     }
 
-    /// Writes the outcome of a batch. `after_corruption` returns the record that counts a corrupt collection, and
-    /// whether its backup is abandoned.
+    /// Writes the outcome of a batch to the restore record. `after_corruption` updates the record for a corrupt
+    /// collection, and also returns whether that collection's backup is now abandoned.
     pub(super) async fn record_outcome(
         &self,
         Outcome { record, failures }: Outcome<R>,
@@ -173,14 +174,14 @@ impl<R: RestoreRecord> Restore<'_, R> {
         let Some(record) = record else {
             return first_failure.map_or(Ok(()), Err);
         };
-        // The restore has advanced, so a failure that the next step retries must not raise the alarm yet.
+        // The restore has made progress, so only log a failure instead of raising the alarm. The next step retries it.
         if let Some(failure) = first_failure {
             tracing::warn!(event = events::RESTORE_WAITS, "{}", failure.into_message());
         }
         retry_briefly(|| self.write(&record)).await
     }
 
-    /// Restores `sources`. Those that `existing` does not resume must not exist.
+    /// Restores the collections in `sources`. Each must either be resumable according to `existing`, or not exist yet.
     pub(super) async fn restore_batch(
         &self,
         sources: &[Source<'_>],
@@ -236,7 +237,8 @@ impl<R: RestoreRecord> Restore<'_, R> {
         outcome
     }
 
-    /// The size of the collections that are left after this batch, as far as its first manifest lists them.
+    /// The total size of the collections still to restore after this batch. Counts only those in the manifest of the
+    /// batch's first collection.
     fn bytes_after(&self, sources: &[Source<'_>]) -> u64 {
         let restored = self.record.restored();
         let now: BTreeSet<_> = sources.iter().map(|source| &source.entry.name).collect();

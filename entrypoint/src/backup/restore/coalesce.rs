@@ -7,8 +7,8 @@ use tokio::sync::Mutex;
 
 use super::outcome::StepResult;
 
-/// Callers that queue behind a running read share the next one. A result always comes from a read that began after
-/// the call, so it is as fresh as a read of the caller's own.
+/// Coalesces concurrent reads: callers that arrive during a read share the result of the next one. The result always
+/// comes from a read that began after the call, so it is never staler than a separate read would be.
 pub(super) struct Coalesced<T>(Mutex<Option<(Instant, StepResult<Arc<T>>)>>);
 
 impl<T> Default for Coalesced<T> {

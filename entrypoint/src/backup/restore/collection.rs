@@ -24,31 +24,32 @@ use crate::backup::describe_collection::api_key;
 use crate::log::chain;
 use crate::runtime::status::SharedStatus;
 
-/// How long placement may make no progress, and how long loaded replicas may take to be Active with equal counts.
+/// The timeout for replica placement to make progress, and for loaded replicas to become Active with equal point
+/// counts.
 pub(super) const SETTLE: Duration = Duration::from_secs(180);
 
 /// The restore of one collection.
 pub(super) struct CollectionRestore<'a> {
     pub(super) context: &'a RestoreContext,
     pub(super) scope: &'a ClusterScope,
-    /// The restore stops when this record changes.
+    /// The restore record as read at the start of this step. The step is aborted if the stored record changes.
     pub(super) baseline: &'a Baseline,
     pub(super) batch: &'a Batch<'a>,
     pub(super) source: Source<'a>,
-    /// Distinguishes the collection from one that a client creates under the same name.
+    /// A token in the collection's metadata that distinguishes it from a client's collection of the same name.
     pub(super) mark: Option<&'a Token>,
-    /// The uuid of the half-loaded collection to continue with. Without it the collection must not exist.
+    /// The uuid of the partly restored collection to resume. If `None`, the collection must not exist yet.
     pub(super) resumed: Option<&'a str>,
 }
 
-/// Whether the collection's metadata holds exactly this restore's mark.
+/// Whether the restore token in the collection's metadata equals `mark`. `None` matches a collection without a token.
 pub(super) fn carries_mark(collection: &CollectionIdentity, mark: Option<&Token>) -> bool {
     let found = collection.metadata.get(MARK).and_then(|mark| mark.as_str());
     found == mark.map(|mark| mark.0.as_str())
 }
 
 impl CollectionRestore<'_> {
-    /// Returns the uuid of the restored collection.
+    /// Restores the collection and returns its uuid.
     pub(super) async fn run(&self) -> StepResult<String> {
         let Source {
             manifest,
@@ -66,7 +67,7 @@ impl CollectionRestore<'_> {
         let config = Recreation::of(&description.config);
         let mut config =
             config.map_err(|why| StepError::Transient(format!("{name}: {}", chain(&why))))?;
-        // This also removes a mark that an earlier job left in the backup.
+        // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
         config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         let uuid = match self.resumed {
             Some(uuid) => {
@@ -102,7 +103,7 @@ impl CollectionRestore<'_> {
         self.fill(&holders, &uuid).await?;
         enter(Phase::Comparing);
         self.compare(&holders, &uuid).await?;
-        // Strict mode comes last, because it could refuse the requests above.
+        // Apply strict mode last, because it could reject the requests above.
         retry_for(SETTLE, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
     }
@@ -141,7 +142,7 @@ impl CollectionRestore<'_> {
             .await
             .map_err(|error| creation_error(name, &error))?;
         let identity = retry_briefly(|| self.identity()).await?;
-        // No other controller has led since the name was free, so this is the collection that was just created.
+        // If the leader has not changed since the name was found unused, this is the collection that was just created.
         self.context.ensure_current(self.baseline).await?;
         let ours = identity.filter(|identity| carries_mark(identity, self.mark));
         ours.and_then(|identity| identity.uuid).ok_or_else(|| {
@@ -211,7 +212,7 @@ impl CollectionRestore<'_> {
             .copies
             .remove(&self.source.entry.name)
             .unwrap_or_default();
-        // Repair would replicate each filler shard.
+        // Suspend repair, which would replicate the temporary shards that are created only to skip unused shard ids.
         let _exempt = RepairExemption::new(&self.context.shared_status, name);
         for step in &order {
             self.ensure_ours(uuid).await?;
@@ -252,7 +253,7 @@ impl CollectionRestore<'_> {
         }
     }
 
-    /// Waits until repair has nothing left to move, because a replica must stay where it is while it is loaded.
+    /// Waits until the controller has placed all replicas, because a replica must not move while it is loaded.
     async fn placed(&self) -> StepResult<Holders> {
         let Source { name, entry, .. } = self.source;
         let began = Instant::now();
@@ -261,7 +262,7 @@ impl CollectionRestore<'_> {
         loop {
             let observed_at = Instant::now();
             let holders = self.survey().await.and_then(|view| {
-                // Repair moves the replicas of the whole batch, which takes longer than for one collection.
+                // Any replica move in the batch counts as progress, because this collection may have to wait its turn.
                 let now = self.batch_placement(&view);
                 if now != placement {
                     (placement, last_move) = (now, observed_at);
@@ -270,7 +271,7 @@ impl CollectionRestore<'_> {
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let why = match holders {
-                // The plan that repair published first may predate the collection, so two are needed.
+                // The first repair plan may predate the collection, so require the same placement after two plans.
                 Ok(now) if self.context.repair_is_idle_since(since) => {
                     if before.is_some_and(|(seen, _)| seen == now) {
                         return Ok(now);

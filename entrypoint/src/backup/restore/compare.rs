@@ -13,10 +13,11 @@ use super::outcome::{StepError, StepResult, transient};
 use crate::events;
 use crate::qdrant::other_qdrant::qdrant_of;
 
-/// An exact count collects the ids of all points.
+/// The timeout for an exact point count, which is slow because Qdrant collects the ids of all points.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Only a lasting mismatch discards the loaded data. After any other failure the restore is resumed.
+/// Whether the replicas' point counts agree. Only a persistent mismatch discards the loaded data; after any other
+/// failure the restore is resumed.
 enum Counts {
     Match,
     Mismatch(String),
@@ -86,7 +87,7 @@ impl CollectionRestore<'_> {
                     )));
                 }
                 Ok(Agreement::Agrees) => {}
-                // Repair may have replaced the loaded replicas by transfers from one that was still empty.
+                // Repair may have overwritten the loaded replicas with shard transfers from a still empty replica.
                 Ok(Agreement::Differs { restored: 0 }) if self.resumed.is_some() => {
                     return Ok(Counts::Mismatch(format!("shard {shard} is empty")));
                 }

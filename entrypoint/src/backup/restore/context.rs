@@ -37,7 +37,7 @@ pub(super) struct RestoreContext {
     pub(super) client: Client,
     pub(super) backup_store: BackupStore,
     pub(super) sources: RestoreSources,
-    /// The job for which `backup_store` is another cluster's.
+    /// The token of the restore job, if `backup_store` is another cluster's store.
     pub(super) other_store_job: Option<Token>,
     pub(super) shared_status: channel::Sender<SharedStatus>,
     pub(super) leadership: Leadership,
@@ -149,7 +149,7 @@ impl RestoreContext {
         }
     }
 
-    /// Writes the record to the cluster metadata, so a controller that cannot commit to Raft cannot restore.
+    /// Writes a record to the cluster metadata. This goes through Raft, so a stale leader cannot advance the restore.
     pub(super) async fn write(&self, before: &Baseline, after: &impl Serialize) -> StepResult<()> {
         let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
         match self.ensure_current(before).await {
@@ -170,8 +170,8 @@ impl RestoreContext {
         written.map_err(|error| transient(&error))
     }
 
-    /// Returns the uuid and metadata of each collection. A probe commit first ensures that the local Qdrant has applied
-    /// all committed entries; it fails on a stale leader.
+    /// Returns the uuid and metadata of each collection. A test write through Raft first ensures that the local Qdrant
+    /// has applied all committed entries; that write fails on a stale leader.
     pub(super) async fn identities(&self) -> StepResult<BTreeMap<String, CollectionIdentity>> {
         probe_commit(&self.client)
             .await

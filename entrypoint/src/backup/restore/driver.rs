@@ -16,24 +16,24 @@ use super::outcome::{StepError, StepResult, qdrant_error};
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 
-/// The progress of a restore in Qdrant's cluster metadata, from which the next leader resumes.
+/// The progress of a restore, stored in Qdrant's cluster metadata so that the next leader can resume it.
 pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
     /// Runs the step that the planner chooses.
     fn next(restore: &Restore<'_, Self>) -> impl Future<Output = StepResult<()>> + Send;
 
-    /// Each collection by its name in the backup, and whether it is restored.
+    /// Whether each collection has been restored, keyed by its name in the backup.
     fn restored(&self) -> BTreeMap<&CollectionName, bool>;
 
-    /// The token that marks the restore's collections until the restore ends.
+    /// The token stored in the metadata of each collection that this restore creates, until the restore ends.
     fn mark(&self) -> Option<&Token>;
 
-    /// The record after `name` was restored as the collection with this uuid.
+    /// Returns the record updated to show that `name` has been restored as the collection with this uuid.
     fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self;
 
-    /// The record after `backup` was found corrupt, and whether that backup is now abandoned.
+    /// Returns the record updated to show that `backup` is corrupt, and whether that backup is now abandoned.
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool);
 
-    /// Adds the identity of the restore to the reason why it is waiting.
+    /// Prefixes the wait reason `why` with a description of this restore.
     fn explain(&self, why: String) -> String;
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Restore<'a, R> {
 }
 
 impl<'a, R: RestoreRecord> Restore<'a, R> {
-    /// An error explains to the operator why the restore waits.
+    /// Runs one step of the restore. An error tells the operator why the restore is waiting.
     pub(super) async fn step(
         context: &'a RestoreContext,
         scope: ClusterScope,
@@ -99,7 +99,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
         Err(StepError::Transient(why))
     }
 
-    /// Deletes a collection and returns whether it existed. The caller must have the planner's permission.
+    /// Deletes a collection and returns whether it existed. The caller must first check that deleting it is safe.
     pub(super) async fn drop_collection(&self, name: &CollectionName) -> StepResult<bool> {
         self.ensure_current().await?;
         let client = self.context.client.with_timeout(COMMIT_TIMEOUT);

@@ -86,7 +86,7 @@ impl RestoreRecord for RestoreProgress {
             .collect()
     }
 
-    /// No mark is needed, because clients cannot create collections during disaster recovery.
+    /// Collections need no ownership token, because clients cannot create any during disaster recovery.
     fn mark(&self) -> Option<&Token> {
         None
     }
@@ -223,7 +223,8 @@ impl Restore<'_, RestoreProgress> {
         self.begin(&begun, &manifest, None).await
     }
 
-    /// Restores the first batch in which Qdrant accepts a collection. Rejected collections do not block the others.
+    /// Restores the next batch of collections. A batch that Qdrant rejects entirely is skipped, so that it does not
+    /// block the others.
     async fn next_batch(&self) -> StepResult<()> {
         let mut first_refusals = None;
         loop {
@@ -301,8 +302,8 @@ impl Restore<'_, RestoreProgress> {
         ))
     }
 
-    /// Refuses to start over data of unknown origin. Empty collections are allowed, because applications create them
-    /// when they find none.
+    /// Fails if the cluster already holds data of unknown origin. Empty collections are allowed, because applications
+    /// create their collections when they find none.
     async fn ensure_no_foreign_data(&self) -> StepResult<()> {
         if !self.record.collections.is_empty() || !self.record.given_up.is_empty() {
             return Ok(());
@@ -396,7 +397,8 @@ impl Restore<'_, RestoreProgress> {
                 StepError::Transient(format!("backup {backup} does not contain {name}"))
             })?;
             if !entry.complete {
-                // A controller of the first release wrote the record and dropped the collection's older source.
+                // The first release wrote this record without the older backup to use for this collection. Choose the
+                // backups again.
                 let record = Some(decision::instead(&self.record));
                 return Ok(Outcome {
                     record,
@@ -420,7 +422,8 @@ impl Restore<'_, RestoreProgress> {
     async fn finish(&self, backup: Option<BackupId>) -> StepResult<()> {
         let (context, record) = (self.context, &self.record);
         let view = context.survey(&self.scope).await?;
-        // No task serves until formation is complete, and only the restore marks it complete for a smaller service.
+        // No task serves clients until cluster formation is complete. If the service has been scaled in, only the
+        // restore can mark it as complete.
         self.complete_formation(&view).await?;
         if !view.service.complete {
             return Err(StepError::Transient(
@@ -430,8 +433,8 @@ impl Restore<'_, RestoreProgress> {
         let uuids = context.uuids().await?;
         let lost = everything::lost(&view, &uuids, record)?;
         if !lost.is_empty() {
-            // Their holders died, or a stale controller recreated them. No client has been served yet, so restoring
-            // them again loses nothing.
+            // The peers that held these collections died, or a stale controller recreated the collections. No client
+            // has been served yet, so restoring them again loses nothing.
             return self.write(&everything::undone(record, &lost)).await;
         }
         let sources: BTreeSet<_> = record.older.values().copied().chain(backup).collect();

@@ -19,20 +19,21 @@ use super::loader::{self, LoadOrder, LoadRequest};
 use super::outcome::{StepError, StepResult};
 use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
 
-/// How often Qdrant may fail to load one replica before the backup's file is checked.
+/// How many times Qdrant may fail to load a replica before the backup file is checked for corruption.
 const TRIES: u32 = 3;
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Who calls Qdrant to load a replica.
+/// Which task calls Qdrant to load a replica: the one that holds the replica, or the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caller {
     Holder,
-    /// A holder runs an older version. Nothing remembers such loads, so the collection cannot be resumed.
+    /// Used if a replica is on a task of an older version. Such loads are not tracked, so the collection's restore
+    /// cannot be resumed.
     Controller,
 }
 
 impl RestoreContext {
-    /// Returns `None` if the peer runs an older version, which has no loader.
+    /// Sends `request` to the peer's replica loader. Returns `None` if the peer runs an older version without one.
     async fn request_loads(
         &self,
         info: &ClusterInfo,
@@ -76,7 +77,7 @@ impl RestoreContext {
         self.request_loads(info, &request).await
     }
 
-    /// The loads of a collection on the peers that respond.
+    /// The state of the collection's replica loads on each peer that responds.
     pub(super) async fn load_reports(
         &self,
         view: &ClusterView,
@@ -189,7 +190,7 @@ impl CollectionRestore<'_> {
             let state = match caller {
                 Caller::Holder => {
                     let state = self.load_through_holder(info, peer, uuid, &order).await;
-                    // The peer's queued loads fail at once, so that repair can replace it sooner.
+                    // On an error, fail this peer's queued loads too, so that repair can replace the peer sooner.
                     state.inspect_err(|_| slots.close())?
                 }
                 Caller::Controller => {
@@ -212,7 +213,7 @@ impl CollectionRestore<'_> {
         }
     }
 
-    /// Orders the load and polls until it ends.
+    /// Asks the peer to load its replica, and polls until the load ends.
     async fn load_through_holder(
         &self,
         info: &ClusterInfo,

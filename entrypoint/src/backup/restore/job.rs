@@ -68,7 +68,7 @@ impl Restore<'_, RestoreJob> {
         self.write(&undoing).await
     }
 
-    /// Records that the job creates these collections, if their names are free.
+    /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
     async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
         let client = &self.context.client;
         let aliases = client.aliases().await.map_err(|error| transient(&error))?;
@@ -169,7 +169,7 @@ impl Restore<'_, RestoreJob> {
         let lost = self.lost().await?;
         let after = match lost.is_empty() {
             true => job::in_state(&self.record, RestoreJobState::Naming),
-            // Their holders died, or a stale controller recreated them. Restore them again.
+            // These collections lost their replicas or were recreated by a stale controller. Restore them again.
             false => lost.iter().fold(self.record.clone(), |job, name| {
                 job::moved(&job, name, JobCollectionState::Making)
             }),
@@ -183,8 +183,9 @@ impl Restore<'_, RestoreJob> {
         Ok(job::lost(&view, &uuids, &self.record)?)
     }
 
-    /// Removes the marks and assigns the aliases; each part is idempotent. The marks are removed first, so that no
-    /// controller can delete the restored collections afterwards, even if a stale one overwrites the record.
+    /// Removes the job's token from the restored collections and assigns their aliases; both are idempotent. The token
+    /// is removed first, so that no controller can delete the collections afterwards, even if a stale one overwrites
+    /// the restore record.
     async fn assign_aliases(&self) -> StepResult<()> {
         if let Some(name) = self.lost().await?.first() {
             let why = format!(
@@ -273,7 +274,7 @@ impl Restore<'_, RestoreJob> {
             NameChange::Nothing => return Ok(()),
             NameChange::Switch => return self.move_aliases(piece.subject(), name).await,
             NameChange::Replace { .. } => vec![piece.subject().0.clone()],
-            // Another cluster's aliases are not restored, so its backup may be pruned by now.
+            // Another cluster's aliases are not restored, so do not read its backup, which may be gone by now.
             NameChange::Name if self.record.source.is_some() => vec![piece.subject().0.clone()],
             NameChange::Name => {
                 // Create this alias first, so that the original name works even if the store is unreachable.
@@ -341,7 +342,7 @@ impl Restore<'_, RestoreJob> {
 enum Deletion {
     /// The collection was deleted or did not exist.
     Gone,
-    /// The collection is kept for this reason: the job does not own it.
+    /// The collection was kept, because the job does not own it. Holds the reason.
     Foreign(String),
 }
 

@@ -1,7 +1,7 @@
 //! Retries transient errors, such as an unresponsive Qdrant or a brief loss of leadership. Restoring a collection can
-//! take hours, so one failed request must not restart it. Retrying is safe: the Raft term reveals that another
-//! controller has led meanwhile, and the collection's uuid reveals changes by a stale one. The uuid is checked before
-//! each change and after the counts, and is stored in the record.
+//! take hours, so one failed request must not restart it. Retrying is safe: the Raft term reveals a leader change, and
+//! the collection's uuid reveals changes by a stale leader. The uuid is checked before each change and after counting
+//! the points, and is stored in the restore record.
 
 use std::time::Duration;
 

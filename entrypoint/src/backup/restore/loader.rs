@@ -1,7 +1,7 @@
-//! Loads this task's replicas from a backup when the controller orders it, and remembers the results.
+//! Loads this task's replicas from a backup at the controller's request, and remembers the results.
 //!
-//! Qdrant finishes a recovery even after its caller has gone. Because the holder makes the call, its result outlives an
-//! election, and a repeated order joins the running load instead of starting a second one.
+//! Qdrant finishes a snapshot recovery even if its caller disconnects. The task that holds the replica makes the call,
+//! so the result survives a leader election, and a repeated request joins the running load instead of starting another.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,19 +22,19 @@ use crate::log::chain;
 use crate::qdrant::other_qdrant::host_of_peer;
 
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
-/// The longest time for which a response waits for a running load.
+/// The maximum time that a response is delayed while a load is running.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(2);
-/// Besides its wait for a reader of the store, a load may take a minute, plus a second for this many bytes.
+/// The timeout of a load is one minute, plus the time to read the file at this rate, plus the wait for a read slot.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// Asks a task for its loads of one collection.
+/// Asks a task for the state of its replica loads for one collection, and optionally starts a load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LoadRequest {
-    /// Addresses are reused, so the request names its recipient.
+    /// The intended recipient, which is needed because IP addresses are reused.
     pub peer: PeerId,
     /// Qdrant's uuid of the collection.
     pub uuid: String,
-    /// Starts this load first, unless one of the same shard exists and has not failed.
+    /// A load to start first. Ignored if the shard already has a load that has not failed.
     pub start: Option<LoadOrder>,
     /// Delays the response while this shard is being loaded.
     pub wait_for: Option<ShardId>,
@@ -42,18 +42,18 @@ pub(crate) struct LoadRequest {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LoadOrder {
-    /// The Raft term of the controller that gives the order.
+    /// The Raft term of the controller that requests the load.
     pub term: u64,
     pub collection: CollectionName,
     pub shard: ShardId,
-    /// The file's path on the holder's own control port.
+    /// The URL path of the backup file on the control port of the task that holds the replica.
     pub file: String,
     pub sha256: Option<String>,
     pub bytes: u64,
 }
 
 impl LoadOrder {
-    /// Makes the holder's `qdrant` replace its replica by the file that `control_port` serves.
+    /// Tells `qdrant` to replace its replica with the backup file that `control_port` serves.
     pub(super) async fn run(
         &self,
         qdrant: &Client,
@@ -80,7 +80,8 @@ pub(crate) struct ReplicaLoader {
     qdrant: Client,
     control_port: u16,
     key: Option<Secret>,
-    /// By the collection's uuid. Entries stay, because each one keeps a late order from overwriting its replica.
+    /// The loads by collection uuid. Entries are never removed, so that a delayed request cannot overwrite a loaded
+    /// replica.
     loads: Arc<watch::Sender<BTreeMap<String, Loads>>>,
 }
 
@@ -115,7 +116,7 @@ impl ReplicaLoader {
     }
 
     async fn start(&self, peer: PeerId, uuid: &str, order: LoadOrder) -> Result<()> {
-        // Anything else could change the host of the URL to which Qdrant sends the API key.
+        // Any other path could change the host in the URL to which Qdrant sends the API key.
         ensure!(
             order.file.starts_with("/v1/"),
             "{:?} is not the path of a backup's file",
@@ -165,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    /// A Qdrant in term 5 whose recoveries end with the status codes that the test sends.
+    /// A loader with a mock Qdrant in Raft term 5. Each snapshot recovery returns the status code that the test sends.
     async fn loader() -> (ReplicaLoader, mpsc::Sender<StatusCode>, Arc<AtomicUsize>) {
         let (end, ends) = mpsc::channel(4);
         let (ends, calls) = (Arc::new(Mutex::new(ends)), Arc::new(AtomicUsize::new(0)));

@@ -19,11 +19,12 @@ use crate::backup::{FileError, left_out};
 use crate::events;
 use crate::qdrant::metadata;
 
-/// The most collections that a pin lists. A pin is a small record whose reason appears in an alarm; the log lists all.
+/// The maximum number of collections named in a pin's reason, which must be short because it appears in an alarm. The
+/// log lists them all.
 const MAX_LISTED: usize = 20;
 
 impl Restore<'_, RestoreProgress> {
-    /// Records a failure and returns an error if a file of a collection that `next` restores cannot be opened.
+    /// Checks that every backup file needed for `next` can be opened. If not, records the failure and returns an error.
     pub(super) async fn ensure_data_exists(&self, next: &RestoreProgress) -> StepResult<()> {
         let pending: BTreeSet<_> = everything::pending(next).into_iter().collect();
         let sources: BTreeSet<BackupId> = pending.iter().map(|(backup, _)| *backup).collect();
@@ -55,7 +56,8 @@ impl Restore<'_, RestoreProgress> {
         .await
     }
 
-    /// Opening a shard of the repository reads its list of chunks and looks each one up in the index.
+    /// Checks that the collection's files can be opened. In the restic repository, this also looks up each chunk in the
+    /// index.
     async fn check_openable(
         &self,
         manifest: &BackupManifest,
@@ -73,7 +75,7 @@ impl Restore<'_, RestoreProgress> {
                 Err(FileError::Store(error)) if error.is_damage() => {}
                 Err(error) => return Err(transient(&error)),
             }
-            // Only a full check of the file may declare it corrupt.
+            // Read the whole file before declaring it corrupt.
             self.context.verify_file(manifest, entry, file).await?;
         }
         Ok(())

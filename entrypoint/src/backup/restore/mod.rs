@@ -168,7 +168,7 @@ impl Restorer {
         Ok(Step::Progressed)
     }
 
-    /// Clears the activity and the alarm.
+    /// Clears the restore's activity text and alarm from the task's status.
     fn clear_status(&mut self) {
         self.wait_log.clear();
         self.context.show("");

@@ -11,7 +11,7 @@ use super::outcome::{StepError, StepResult};
 use crate::backup::serve_other_store;
 
 impl RestoreContext {
-    /// The context for one step of `job`: its `backup_store` is the store that the job reads.
+    /// Returns a context whose `backup_store` is the store that `job` restores from.
     pub(super) fn for_job(&self, job: &RestoreJob) -> Result<Self> {
         let Some(source) = store_to_read(job) else {
             return Ok(self.clone());
@@ -35,7 +35,7 @@ impl RestoreContext {
 }
 
 impl Restore<'_, RestoreJob> {
-    /// The manifest of the job's backup, in whichever store it is.
+    /// Looks up the manifest of the job's backup, in this cluster's store or another cluster's.
     pub(super) async fn source_manifest(&self) -> StepResult<BackupLookup> {
         let backup = self.record.backup;
         let Some(source) = &self.record.source else {

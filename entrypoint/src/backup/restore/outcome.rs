@@ -60,7 +60,8 @@ pub(super) fn qdrant_error(name: &CollectionName, error: &qdrant_api::Error) -> 
     StepError::Transient(format!("{name}: {}", chain(error)))
 }
 
-/// Like [`qdrant_error`], for creating the empty collection, where a bad request means an unacceptable configuration.
+/// Like [`qdrant_error`], for a request that creates a collection. A 400 or 422 means that Qdrant rejects the
+/// configuration.
 pub(super) fn creation_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
     match error.code() {
         Some(400 | 422) => StepError::Refused(qdrant_error(name, error).into_message()),

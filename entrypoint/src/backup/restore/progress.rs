@@ -1,4 +1,4 @@
-//! Shows what a batch of collections is doing: its phase, the bytes loaded, the rate and the time left.
+//! Reports the progress of a batch of collections: its phase, the bytes loaded, the rate and the time left.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ pub(super) enum Phase {
 
 pub(super) struct Progress<'a> {
     context: &'a RestoreContext,
-    /// The size of one replica of each collection that follows this batch.
+    /// The total size of the collections to restore after this batch, counting one replica of each shard.
     later: u64,
     state: Mutex<State>,
 }
@@ -33,7 +33,7 @@ struct State {
     first_load: Option<Instant>,
     loaded: u64,
     total: u64,
-    /// The later collections are assumed to have this many replicas.
+    /// The replication factor to assume for the collections after this batch, when estimating the time left.
     replicas: u64,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Progress<'a> {
         self.show();
     }
 
-    /// Adds one replica to load, of a shard that has `replicas` in all.
+    /// Adds a replica of `bytes` to the total to load. `replicas` is the replica count of its shard.
     pub(super) fn expect(&self, bytes: u64, replicas: usize) {
         let mut state = self.state();
         state.first_load.get_or_insert_with(Instant::now);
@@ -75,7 +75,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Adds up the bytes that the tasks serve to their Qdrants.
+    /// Keeps the loaded byte count up to date, by summing the backup bytes that each task has served to its Qdrant.
     pub(super) async fn count_bytes(&self) -> Infallible {
         let mut before = self.served();
         loop {
@@ -104,7 +104,7 @@ impl<'a> Progress<'a> {
 }
 
 impl State {
-    /// Names the collection that is furthest behind.
+    /// A status line about the collection that is furthest behind.
     fn describe(&self, later: u64, now: Instant) -> Option<String> {
         let (name, (phase, backup)) = self.phases.iter().min_by_key(|(_, (phase, _))| *phase)?;
         let what = match self.phases.len() - 1 {
@@ -123,9 +123,9 @@ impl State {
         })
     }
 
-    /// `None` until the first byte has arrived.
+    /// Describes the bytes loaded, the rate and the time left. `None` until the first byte has arrived.
     fn throughput(&self, later: u64, now: Instant) -> Option<String> {
-        // A replica that is retried is counted twice.
+        // Cap the byte count, because a retried replica is counted twice.
         let loaded = self.loaded.min(self.total);
         let rate = loaded as f64 / (now - self.first_load?).as_secs_f64();
         let left = (self.total - loaded).saturating_add(later.saturating_mul(self.replicas));

@@ -14,8 +14,8 @@ use qdrant_api::Client;
 
 use crate::qdrant::metadata::{self, MetadataError};
 
-/// The collections that a manual restore has only partially restored. If its record is unreadable, these are the
-/// collections that carry a restore mark.
+/// The collections that a manual restore has only partially restored. If the restore record is unreadable, returns the
+/// collections that have a restore token in their metadata.
 pub(in crate::backup) async fn unfinished(
     client: &Client,
     described: &CollectionDescriptions,

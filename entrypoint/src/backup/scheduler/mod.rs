@@ -373,7 +373,7 @@ impl BackupScheduler {
     ) -> Result<()> {
         let (ours, running, catalog) =
             (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
-        // Read the checked packs before the reload, so that the catalog includes their verification records.
+        // Get the already verified suspect packs before the reload, so that the catalog includes the results for them.
         let checked = self
             .shared_status
             .borrow()

@@ -65,13 +65,13 @@ impl Bench {
         )
     }
 
-    /// A path within the sample backup's folder.
+    /// A path within the sample backup's directory.
     fn path(&self, of: &str) -> PathBuf {
         let backup = self.dir.path().join("sets").join(sample::SET);
         backup.join(of)
     }
 
-    /// Writes a file into the sample backup's folder.
+    /// Writes a file into the sample backup's directory.
     fn lay(&self, at: &str, content: &[u8]) {
         let path = self.path(at);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

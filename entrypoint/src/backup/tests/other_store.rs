@@ -153,7 +153,7 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     assert!(trees() == before, "a store has changed");
 }
 
-/// In this cluster's own store, the same read would record the pack in `restic/doubted/`.
+/// Reading a corrupt pack normally records it in `restic/doubted/`, but not if it is in another cluster's store.
 #[tokio::test]
 async fn a_corrupt_pack_is_not_recorded_in_either_store() {
     let production = store_with(&small(100_000), OPEN).await;

@@ -217,7 +217,7 @@ fn age(path: &std::path::Path) {
 
 const PARTIAL: &str = ".s0-8172635.shard.0123456789abcdef0123456789abcdef.partial";
 
-/// Creates the partial file that a killed writer would leave in a backup's folder.
+/// Creates the partial file that a killed writer would leave in a backup's directory.
 fn leave(bench: &Bench, id: &str, within: &str) -> std::path::PathBuf {
     let folder = bench.dir.path().join("sets").join(id).join(within);
     std::fs::create_dir_all(&folder).unwrap();
@@ -259,7 +259,7 @@ async fn leftovers_in_a_kept_backup_are_eventually_removed() {
     assert_eq!(bench.files(), before);
 }
 
-/// A controller that dies before it writes the backup plan leaves an empty backup folder.
+/// A controller that dies before it writes the backup plan leaves an empty backup directory.
 #[tokio::test]
 async fn empty_folder_is_removed_and_a_foreign_one_is_kept() {
     let bench = bench(LONG);

@@ -71,7 +71,7 @@ async fn shard_written_by_one_task_is_read_by_another() {
     let manifest = manifest(&kept);
     let file = &manifest.collections[0].files[0];
     assert!(read(&bench.other(), file).await.unwrap().unwrap() == bytes);
-    // No data is stored in the backup's folder, and a second upload adds nothing.
+    // No data is stored in the backup's directory, and a second upload adds nothing.
     assert!(bench.files().iter().all(|path| path.starts_with("restic/")));
     let again = take(&bench.other(), &bytes).await.unwrap();
     assert_eq!((again.tree, again.added), (kept.tree, 0));

@@ -1,4 +1,4 @@
-//! Finds the backup from a newer Qdrant version that must pass a test restore before disaster recovery uses it.
+//! Finds the backup, made by a newer Qdrant version, that must pass a test restore before disaster recovery can use it.
 
 use anyhow::Result;
 use planner::backup::restore::choose::{SkipReason, WantedCollections, choose_backup_to_restore};
@@ -20,7 +20,7 @@ pub(super) struct Awaited {
     pub(super) running: String,
 }
 
-/// The backup whose test restore currently blocks disaster recovery, if any.
+/// The backup that disaster recovery cannot use until it passes a test restore, if any.
 pub(super) async fn awaited(
     client: &Client,
     backup_store: &BackupStore,

@@ -9,8 +9,8 @@ use crate::backup::repository::FOLDER;
 use crate::store::{Op, Prefix, StoreError};
 
 impl BackupStore {
-    /// Lists the files in `restic/doubted/`. If there are too many to list, returns the folder name as a single entry,
-    /// so that even a large loss does not stop verification.
+    /// Lists the files in `restic/doubted/`. If there are too many to list, returns the directory name as the only
+    /// entry, so that even a large loss does not stop verification.
     pub(in crate::backup) async fn doubted_packs(&self) -> Result<BTreeSet<String>, StoreError> {
         let folder = format!("{FOLDER}/{}", Kind::Doubt.folder());
         let prefix = Prefix::new(&folder)?;

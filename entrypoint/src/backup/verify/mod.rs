@@ -6,13 +6,13 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`scheduler`] | on the leader: assigns one verification at a time and tracks it |
-//! | [`before_restore`] | which backup disaster recovery waits for |
+//! | [`before_restore`] | finds the backup that must pass a test restore before disaster recovery |
 //! | [`doubted_packs`] | which packs of the repository are missing or corrupt |
 //! | [`worker`] | on every task: runs the assigned verification and reports its progress |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
-//! | [`scratch_folder`] | its folder on the local disk |
+//! | [`scratch_folder`] | its directory on the local disk |
 //! | [`room`] | how much disk and memory is available to it |
 //! | [`throttle`] | how fast files are read |
 
@@ -64,8 +64,8 @@ pub(crate) struct Parts {
     pub calls: channel::Receiver<Option<BackupCall>>,
 }
 
-/// Starts the scheduler and the worker. Returns `None` if verification is disabled or a scratch Qdrant cannot be set
-/// up.
+/// Starts the scheduler and the worker. Returns `None` if verification is disabled or the temporary Qdrant for test
+/// restores cannot be set up.
 pub(crate) fn start(
     config: &Config,
     parts: Parts,

@@ -1,6 +1,6 @@
-//! Level `l2`: restores one shard into a scratch Qdrant and compares it with the points sampled during the backup.
+//! Level `l2`: restores one shard into a temporary Qdrant and compares it with the points sampled during the backup.
 //!
-//! The scratch collection has a single shard, so every request reads the restored data, whatever its original shard
+//! The temporary collection has a single shard, so every request reads the restored data, whatever its original shard
 //! number and key. Optimizers are disabled, so the comparison sees exactly the file's contents.
 
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::backup::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
 
-/// The names of the collection and of the snapshot file in the scratch Qdrant.
+/// The names of the collection and of the snapshot file in the temporary Qdrant.
 const COLLECTION: &str = "proof";
 const FILE: &str = "shard.snapshot";
 /// How long to wait for a free reader thread while other backup files are being read.
@@ -176,8 +176,9 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
     with
 }
 
-/// Downloads the file into the scratch Qdrant's snapshot folder, and returns whether it matches the manifest. Missing
-/// or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read clears it.
+/// Downloads the file into the temporary Qdrant's snapshots directory, and returns whether it matches the manifest.
+/// Missing or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read
+/// clears it.
 pub(in crate::backup) async fn copy(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
@@ -219,7 +220,7 @@ pub(in crate::backup) async fn copy(
     Ok(file.matches(stored.size, stored.sha256))
 }
 
-/// Restores the file in the scratch Qdrant. Returns Qdrant's error message if it rejects the file twice while it is
+/// Restores the file in the temporary Qdrant. Returns Qdrant's error message if it rejects the file twice while it is
 /// still running and has enough disk space.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Measures how much disk and memory a scratch Qdrant may use on this task.
+//! Measures how much disk and memory this task can spare for the temporary Qdrant of a test restore.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use planner::backup::verify::room::room;
 use super::scratch_folder::ScratchFolder;
 use crate::platform::vitals::Process;
 
-/// The interval at which a scratch Qdrant's memory use is sampled.
+/// The interval at which the memory use of the temporary Qdrant is sampled.
 const SAMPLE: Duration = Duration::from_millis(50);
 
 /// The size of the largest file that this task can test-restore now.

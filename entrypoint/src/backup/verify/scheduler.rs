@@ -37,7 +37,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A verification is abandoned if the assigned task has not started it within this time.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum retry delay for a test restore that disaster recovery is waiting for.
+/// The maximum delay before retrying a test restore that blocks disaster recovery.
 const AWAITED_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The timeout of a verification is this plus the time to read its files at [`BYTES_PER_SECOND`].
 const BASE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -57,7 +57,7 @@ pub(crate) struct VerificationScheduler {
     assignment: Option<Assignment>,
     /// When the last verification ended, or the scheduler last found that none was due.
     idle_since: Instant,
-    /// Whether suspect backups remain after the last verification, so that the next one starts without a pause.
+    /// Whether to start the next verification immediately, because more backups may depend on corrupt packs.
     skips_pause: bool,
     suspects: Suspects,
     test_restores: TestRestores,
@@ -154,7 +154,7 @@ impl VerificationScheduler {
         }
         let listed = self.backup_store.backups().await?;
         if listed.is_empty() {
-            // An operator may have deleted the backups that an alarm is about.
+            // Clear the alarms, because an operator may have deleted the affected backups.
             self.shared_status.send_if_modified(|shared_status| {
                 !std::mem::take(&mut shared_status.status.verification.attention).is_empty()
             });
@@ -211,7 +211,7 @@ impl VerificationScheduler {
             return Ok(());
         };
         pause::ensure_none(&self.client).await?;
-        // Since the catalog was loaded, the backup may have been deleted, or verified for a former leader.
+        // Since the catalog was loaded, the backup may have been deleted, or verified under a former leader.
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;

@@ -1,6 +1,6 @@
-//! A temporary (scratch) Qdrant for one test restore. It listens on loopback, starts with an empty folder, and inherits
-//! no settings from the serving Qdrant except feature flags. Its own API key and peer id distinguish it from any other
-//! Qdrant.
+//! A temporary (scratch) Qdrant for one test restore. It listens on loopback, starts with an empty directory, and
+//! inherits no settings from the serving Qdrant except feature flags. Its own API key and peer id distinguish it from
+//! any other Qdrant.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,19 +17,19 @@ use crate::log::chain;
 use crate::qdrant::FOUNDER;
 use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, Spec};
 
-/// How long the scratch Qdrant may take to respond and become its own Raft leader.
+/// How long the temporary Qdrant may take to respond and become its own Raft leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The polling interval during startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout for a request to the scratch Qdrant.
+/// The timeout for a request to the temporary Qdrant.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The name of the log file in the scratch folder.
+/// The name of the temporary Qdrant's log file in its directory.
 const LOG: &str = "log";
 
-/// Why a scratch Qdrant could not be started. This does not mean that any backup is corrupt.
+/// Why the temporary Qdrant for a test restore could not be started. This does not mean that any backup is corrupt.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoScratch {
-    /// The scratch folder could not be prepared.
+    /// The scratch directory could not be prepared.
     #[error(transparent)]
     Folder(#[from] ScratchFolderError),
     /// The process could not be spawned.
@@ -39,7 +39,7 @@ pub(crate) enum NoScratch {
     Other(String),
 }
 
-/// The executable and base environment of every scratch Qdrant.
+/// The executable and base environment of the temporary Qdrant for test restores.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     path: PathBuf,
@@ -65,8 +65,8 @@ impl Program {
     }
 }
 
-/// Whether the scratch Qdrant inherits this variable. Feature flags are passed on because they determine Qdrant's file
-/// formats; all other settings are meant for the serving Qdrant.
+/// Whether the temporary Qdrant inherits this variable. Feature flags are passed on because they determine Qdrant's
+/// file formats; all other settings are meant for the serving Qdrant.
 fn is_inherited(name: &OsString) -> bool {
     let name = name.to_string_lossy();
     if name.starts_with("QDRANT__FEATURE_FLAGS__") {
@@ -76,7 +76,8 @@ fn is_inherited(name: &OsString) -> bool {
     !prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// A running scratch Qdrant. Dropping it kills the process, and leaves its folder until the next start.
+/// A temporary Qdrant process for a test restore. Dropping it kills the process, but leaves its directory until the
+/// next start.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     child: Child,
@@ -86,7 +87,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// Starts a scratch Qdrant and waits until it responds with the expected peer id.
+    /// Starts a temporary Qdrant and waits until it responds with the expected peer id.
     pub(crate) async fn start(
         scratch_folder: &ScratchFolder,
         program: &Program,
@@ -141,7 +142,7 @@ impl Scratch {
             Ok(()) => Ok(scratch),
             Err(why) => {
                 let last_output = scratch.last_lines();
-                // If the folder cannot be removed, the next start reports that.
+                // If the directory cannot be removed, the next start reports that.
                 let _ = scratch.end().await;
                 Err(other(format!("the scratch Qdrant {why:#}{last_output}")))
             }
@@ -188,12 +189,12 @@ impl Scratch {
         snapshots.join(format!("shards/{shard}"))
     }
 
-    /// The free bytes on the scratch folder's file system.
+    /// The free bytes on the scratch directory's file system.
     pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
         self.scratch_folder.free()
     }
 
-    /// The last line of the scratch Qdrant's log, formatted as a suffix for an error message.
+    /// The last line of the temporary Qdrant's log, formatted as a suffix for an error message.
     pub(crate) fn last_lines(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;
@@ -210,10 +211,10 @@ impl Scratch {
         }
     }
 
-    /// Kills the process, waits for it to exit, and removes its folder.
+    /// Kills the process, waits for it to exit, and removes its directory.
     ///
     /// # Errors
-    /// The folder could not be removed.
+    /// The directory could not be removed.
     pub(crate) async fn end(self) -> Result<(), ScratchFolderError> {
         self.child.kill();
         self.child.wait().await;
@@ -228,7 +229,7 @@ impl Drop for Scratch {
     }
 }
 
-/// The environment variables that isolate the scratch Qdrant from the serving one.
+/// The environment variables that isolate the temporary Qdrant from the serving one.
 fn own_env(
     folder: &Path,
     [http, grpc, p2p]: [u16; 3],
@@ -290,7 +291,7 @@ fn client(at: SocketAddr, key: &str) -> Result<Client> {
     Ok(Client::new(base, Some(key), REQUEST_TIMEOUT)?)
 }
 
-/// Makes the kernel's OOM killer choose the scratch Qdrant before the serving one.
+/// Makes the kernel's OOM killer choose the temporary Qdrant before the serving one.
 fn raise_oom_score(pid: u32) {
     let path = format!("/proc/{pid}/oom_score_adj");
     if let Err(error) = fs::write(&path, "1000") {
@@ -345,7 +346,7 @@ mod tests {
         assert!(!scratch_folder.folder().exists());
         let why = fails("/no/such/program").await;
         assert!(why.contains("no such file"), "{why}");
-        // A failed spawn leaves its folder behind, and the next start clears it.
+        // A failed spawn leaves its directory behind, and the next start clears it.
         assert!(scratch_folder.clear().unwrap());
     }
 

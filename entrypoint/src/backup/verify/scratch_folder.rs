@@ -1,5 +1,5 @@
-//! The folder of a scratch Qdrant, next to Qdrant's storage directory. `planner::backup::verify::scratch` decides
-//! whether it may be removed.
+//! The scratch directory for test restores, next to Qdrant's storage directory. `planner::backup::verify::scratch`
+//! decides whether it may be removed.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use planner::backup::verify::scratch::{
     FOLDER, MARK, NotScratch, ObservedFolder, SAYS, may_remove,
 };
 
-/// An error in creating, inspecting or removing the scratch folder.
+/// An error in creating, inspecting or removing the scratch directory.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScratchFolderError {
     /// A system call failed.
@@ -24,7 +24,7 @@ pub(crate) enum ScratchFolderError {
         #[source]
         source: io::Error,
     },
-    /// The folder failed the safety checks for removal.
+    /// The directory failed the safety checks for removal.
     #[error("refusing to remove scratch folder {path}: {why}; inspect it and move it elsewhere")]
     NotOurs { path: PathBuf, why: NotScratch },
     /// No sibling directory can be derived from the storage path.
@@ -46,7 +46,7 @@ impl<T> At<T> for io::Result<T> {
     }
 }
 
-/// The location of the scratch folder, which may not exist yet.
+/// The location of the scratch directory for test restores, which may not exist yet.
 #[derive(Clone, Debug)]
 pub(crate) struct ScratchFolder {
     storage: PathBuf,
@@ -54,7 +54,7 @@ pub(crate) struct ScratchFolder {
 }
 
 impl ScratchFolder {
-    /// Places the scratch folder next to this storage directory, for example at `/qdrant/storage.proof/scratch`.
+    /// Places the scratch directory next to `storage`, for example at `/qdrant/storage.proof/scratch`.
     ///
     /// # Errors
     /// [`ScratchFolderError::NoPlace`] if the path has no final component or cannot be made absolute.
@@ -74,7 +74,7 @@ impl ScratchFolder {
         self.parent.join(FOLDER)
     }
 
-    /// The free bytes on the scratch folder's file system.
+    /// The free bytes on the scratch directory's file system.
     pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
         self.create_parent()?;
         let free_bytes = || -> io::Result<u64> {
@@ -86,10 +86,10 @@ impl ScratchFolder {
         free_bytes().at("read the free disk space of", &self.parent)
     }
 
-    /// Creates the folder with only its marker file in it. Removes any earlier scratch folder first.
+    /// Creates the scratch directory with only its marker file in it. Removes any earlier one first.
     ///
     /// # Errors
-    /// Fails if [`ScratchFolder::clear`] fails or the folder cannot be created.
+    /// Fails if [`ScratchFolder::clear`] fails or the directory cannot be created.
     pub(crate) fn make(&self) -> Result<PathBuf, ScratchFolderError> {
         self.clear()?;
         self.create_parent()?;
@@ -112,10 +112,10 @@ impl ScratchFolder {
         }
     }
 
-    /// Removes the folder and its contents, and returns whether it existed. No scratch Qdrant may be running in it.
+    /// Removes the directory and its contents, and returns whether it existed. No Qdrant may be running in it.
     ///
     /// # Errors
-    /// [`ScratchFolderError::NotOurs`] if the folder fails the safety checks, or an I/O error.
+    /// [`ScratchFolderError::NotOurs`] if the directory fails the safety checks, or an I/O error.
     pub(crate) fn clear(&self) -> Result<bool, ScratchFolderError> {
         let folder = self.folder();
         let Some(seen) = self.inspect(&folder)? else {
@@ -125,7 +125,7 @@ impl ScratchFolder {
             path: folder.clone(),
             why,
         })?;
-        // Remove the marker last, so that the folder is still recognised after an interruption.
+        // Remove the marker file last, so that the directory is still recognised after an interruption.
         for entry in fs::read_dir(&folder).at("list", &folder)? {
             let entry = entry.at("list", &folder)?;
             if entry.file_name() != MARK {
@@ -146,7 +146,7 @@ impl ScratchFolder {
         Ok(true)
     }
 
-    /// Inspects the folder, or returns `None` if it does not exist.
+    /// Inspects the directory, or returns `None` if it does not exist.
     fn inspect(&self, folder: &Path) -> Result<Option<ObservedFolder>, ScratchFolderError> {
         let metadata = match fs::symlink_metadata(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -217,7 +217,7 @@ mod tests {
             let folder = site.make().unwrap();
             fs::create_dir_all(folder.join("storage/collections/c")).unwrap();
             fs::write(folder.join("storage/raft_state.json"), "x").unwrap();
-            // Removing the folder removes the symlink, not its target.
+            // Removing the directory removes the symlink, not its target.
             symlink(dir.path().join("storage"), folder.join("link")).unwrap();
         }
         assert!(site.clear().unwrap());
@@ -261,7 +261,7 @@ mod tests {
         symlink(&storage, site.folder()).unwrap();
         refused(NotScratch::Folder);
         fs::remove_file(site.folder()).unwrap();
-        // The parent is a symlink to a directory that contains a `scratch` folder.
+        // The parent is a symlink to a directory that has a `scratch` subdirectory.
         fs::remove_dir(dir.path().join("storage.proof")).unwrap();
         fs::create_dir_all(dir.path().join("elsewhere/scratch")).unwrap();
         symlink(

@@ -36,7 +36,7 @@ use crate::store::Created;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(20);
 /// The reported capacity is rounded down to a multiple of this, so that small fluctuations do not change the report.
 const CAPACITY_STEP: u64 = 64 << 20;
-/// A verification record is named after its time in seconds. If the name is taken, up to this many seconds are tried.
+/// Verification records are named by timestamp. If a name is taken, the next second is tried, for this many attempts.
 const NAME_ATTEMPTS: u64 = 5;
 
 /// Runs the verifications assigned to this task.
@@ -131,7 +131,7 @@ impl Verifier {
                 _ = &mut withdrawn => cancelled(),
             },
             Verification::Restore { .. } => {
-                // The start is not cancellable, because a half-started scratch Qdrant could not be cleaned up.
+                // The start is not cancellable, because a half-started Qdrant process could not be cleaned up.
                 let scratch = Scratch::start(&self.scratch_folder, &self.program).await;
                 let scratch = match scratch {
                     Ok(scratch) => scratch,
@@ -142,7 +142,7 @@ impl Verifier {
                     _ = &mut withdrawn => cancelled(),
                     done = self.restore(order, &scratch) => answer(done),
                 };
-                // Stop the scratch Qdrant and remove its folder, whatever the outcome.
+                // Stop the temporary Qdrant and remove its directory, whatever the outcome.
                 if let Err(why) = scratch.end().await {
                     tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why));
                 }
@@ -181,7 +181,7 @@ impl Verifier {
         }
     }
 
-    /// Test-restores one shard file of a backup into the scratch Qdrant (level `l2`).
+    /// Test-restores one shard file of a backup into a temporary Qdrant (level `l2`).
     async fn restore(&self, order: &VerificationOrder, scratch: &Scratch) -> Result<()> {
         let manifest = self
             .backup_store
@@ -274,7 +274,7 @@ impl Verifier {
         }
     }
 
-    /// Stores a verification record in the backup's folder, unless the backup is being deleted.
+    /// Stores a verification record in the backup's directory, unless the backup is being deleted.
     async fn put(
         &self,
         manifest: &BackupManifest,
@@ -342,7 +342,7 @@ impl Verifier {
         }
     }
 
-    /// Removes the folder of a scratch Qdrant that was running when the entrypoint last exited.
+    /// Removes the directory of a test restore that was running when the entrypoint last exited.
     async fn clear(&self) {
         let scratch_folder = self.scratch_folder.clone();
         let cleared = tokio::task::spawn_blocking(move || scratch_folder.clear()).await;
