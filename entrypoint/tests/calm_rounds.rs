@@ -273,7 +273,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> RequestCounts {
     {
         let mut world = world.lock().unwrap();
         world.nodes = nodes;
-        // The empty orders record that the controller leaves after clearing an admission.
+        // After a task has joined, the controller leaves this empty record in the cluster metadata.
         let orders = "entrypoint.orders".to_owned();
         world.keys.insert(orders, json!({"format": 1}));
         world.commit += 1;

@@ -143,7 +143,7 @@ fn an_unreadable_disk_raises_an_alarm_but_does_not_stop_the_task() {
     });
     assert_eq!(task.get("/livez").unwrap().0, 200);
     assert!(dir.path().join("storage/collections/c").is_dir());
-    // The task recovers once the corrupt data label and the collection data are removed.
+    // The task recovers once the corrupt `stamp.json` and the collection data are removed.
     fs::remove_dir_all(dir.path().join("storage/collections")).unwrap();
     fs::remove_file(ours.join("stamp.json")).unwrap();
     task.until("its Qdrant", |body| body.contains("\"state\":\"running\""));

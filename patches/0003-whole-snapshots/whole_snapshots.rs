@@ -47,7 +47,7 @@ impl Drop for Kept {
     }
 }
 
-/// The first WAL entry that must not be acknowledged: the minimum of `asked` and the entries that snapshots need.
+/// Returns the first WAL entry to retain: `asked`, or an earlier entry if a running snapshot needs it.
 pub fn keep_from(log: &LockedWal, asked: u64) -> u64 {
     KEPT.lock()
         .iter()

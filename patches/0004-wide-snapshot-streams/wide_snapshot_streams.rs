@@ -19,7 +19,7 @@ mod tests {
 
     use super::*;
 
-    /// More than a single disk read returns.
+    /// The number of bytes that the test writes before it starts reading: more than a single disk read returns.
     const AHEAD: usize = 256 * 1024;
 
     #[tokio::test]

@@ -47,7 +47,7 @@ impl Rounds {
 
     /// Whether `result` calls for a retry and the deadline allows one. Sleeps briefly before it returns `true`.
     pub(super) async fn again<T>(&self, result: &CollectionResult<T>) -> bool {
-        // An ordered write is retried by its first replica, which has to renew its term first.
+        // Ordered writes are not retried here: the replica that orders them has to start a new term before it retries.
         let ordered = raft_position::order().is_some();
         let again = !ordered && result.as_ref().is_err_and(is_again) && Instant::now() < self.0;
         if again {
@@ -142,7 +142,7 @@ impl ShardReplicaSet {
         if !self.shared_storage_config.is_distributed {
             return Ok(());
         }
-        // The list changes only when an entry is applied. Subscribe before reading it, so that no change is missed.
+        // The replica list changes only when a Raft entry is applied. Subscribe first, so that no change is missed.
         let mut changes = raft_position::applied();
         let deadline = Instant::now() + DECISION;
         loop {
@@ -151,7 +151,8 @@ impl ShardReplicaSet {
                 // A replica may have been rebuilt since it confirmed, from a source that did not have the write yet.
                 return self.may_write(applied);
             }
-            // Sending again would add load on every replica where a limit is meant to shed it.
+            // Do not retry a write that an Active replica rejected: that would add load where a rate limit should shed
+            // it.
             let is_final = |(peer, _): &&(PeerId, _)| self.peer_can_be_source_of_truth(*peer);
             if let Some((_, rejection)) = rejections.iter().find(is_final) {
                 return Err(rejection.clone());

@@ -22,11 +22,11 @@ const REFUSED: &str = "Refused: the sender has to apply Raft entry ";
 struct Holders {
     /// The peers whose replicas must have every write.
     counted: HashSet<PeerId>,
-    /// The entry at which the shard was created, loaded or replaced by a Raft snapshot.
+    /// The Raft index at which the shard was created, loaded or replaced by a Raft snapshot.
     since: u64,
-    /// A sender that has not applied this entry may not know all replicas.
+    /// The Raft index that a sender must have applied to be sure that it knows all replicas.
     fence: u64,
-    /// The entry that started the last transfer to the local replica.
+    /// The Raft index at which the last transfer to the local replica started.
     filled_since: u64,
     /// This node was restarted while it was the source of a transfer, and no longer forwards writes.
     interrupted: bool,
@@ -44,7 +44,7 @@ fn change(collection: &str, shard: ShardId, change: impl FnOnce(&mut Holders)) {
     }
 }
 
-/// Whether a replica must have every write. That includes an Initializing one, because no transfer fills it.
+/// Whether a replica must receive every write. An Initializing replica must, because no transfer will update it later.
 fn counts(state: ReplicaState) -> bool {
     state.can_be_source_of_truth() || state == ReplicaState::Initializing
 }
@@ -114,7 +114,7 @@ pub fn since(collection: &str, shard: ShardId) -> Option<u64> {
     Some(SHARDS.read().get(collection)?.get(&shard)?.since)
 }
 
-/// The entry since which the replica on this node has received every write.
+/// Returns the Raft index since which the local replica has received every write.
 pub fn complete_since(collection: &str, shard: ShardId) -> u64 {
     let shards = SHARDS.read();
     let holders = shards.get(collection).and_then(|shards| shards.get(&shard));
@@ -159,7 +159,7 @@ fn wants(wanted: u64, applied: u64, collection: &str, shard: ShardId) -> Collect
     Err(refusal(wanted, collection, shard))
 }
 
-/// Tells the sender to apply Raft entry `wanted` and send again. No replica has failed.
+/// Builds the error that tells a sender to apply Raft entry `wanted` and retry. It does not indicate a replica failure.
 pub fn refusal(wanted: u64, collection: &str, shard: ShardId) -> CollectionError {
     CollectionError::pre_condition_failed(format!(
         "{REFUSED}{wanted} before it writes to shard {collection}:{shard}",
@@ -186,7 +186,7 @@ pub fn check_who_misses_a_copy(collection: &str, shard: ShardId) -> CollectionRe
     applied.map_or(Ok(()), |applied| wants(here, applied, collection, shard))
 }
 
-/// The Raft entry that the sender has to apply before it sends again, if `error` is such a refusal.
+/// If `error` comes from [`refusal`], returns the Raft entry that the sender has to apply before it retries.
 pub fn refused_until(error: &CollectionError) -> Option<u64> {
     let text = error.to_string();
     let (_, rest) = text.split_once(REFUSED)?;
@@ -238,7 +238,8 @@ mod tests {
         };
         assert!(ended(Some(49)) && !ended(Some(50)) && !ended(None));
 
-        // The entry that ends the interrupted transfer is not in the log yet.
+        // The Raft entry that ends the interrupted transfer is not in the log yet, so senders must wait for the next
+        // one.
         set_interrupted("c", 0, true);
         assert_eq!(refused(50), Some(51));
         set_interrupted("c", 0, false);

@@ -35,7 +35,8 @@ pub fn proposal<S: Storage>(
     }
 }
 
-/// Whether `message` proposes a stale finish that must be dropped. The source repeats a valid one when Raft is idle.
+/// Whether `message` is a stale proposal to finish a transfer, and must be dropped. If the proposal was valid after
+/// all, the transfer's source repeats it when Raft is idle.
 pub fn is_late<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
     let late = |entry: &Entry| {
         let applied = u64::from_be_bytes(entry.context.as_slice().try_into().ok()?);
@@ -47,7 +48,8 @@ pub fn is_late<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
         && message.entries.iter().any(|entry| late(entry) == Some(true))
 }
 
-/// Only the leader can check this, because only its log is certain to precede the proposal.
+/// Whether the transfer may have been restarted after Raft index `applied`. Only the leader can check this, because
+/// only its log is certain to contain every entry that precedes the proposal.
 fn may_have_begun_again<S: Storage>(
     raft: &Raft<S>,
     collection: &str,

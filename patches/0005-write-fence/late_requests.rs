@@ -1,4 +1,4 @@
-//! Keeps a request that its sender has abandoned and retried from overwriting later ones when it arrives late.
+//! Prevents a delayed request, which its sender has already abandoned and retried, from overwriting later writes.
 //!
 //! Qdrant's clocks do not prevent this: a replica accepts the same write twice, because a transfer's source forwards
 //! writes that other nodes have already sent, and a transfer's own requests have no clock tag or a forced one. But each
@@ -16,23 +16,24 @@ use crate::operations::types::{CollectionError, CollectionResult};
 use crate::shards::CollectionId;
 use crate::shards::shard::{PeerId, ShardId};
 
-/// Breaks a deadlock: a waiting request holds locks that the snapshot recovery ahead of it may need.
+/// How long a request waits for earlier ones. The timeout breaks a deadlock: a waiting request holds locks that the
+/// snapshot recovery ahead of it may need.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A sequence of ordered requests to a shard: the writes of one clock, or (`None`) the requests of a transfer.
 type Lane = (ShardId, Option<(PeerId, u32)>);
 
-/// The count of the latest request in each stream.
+/// The sequence number of the latest request in each stream.
 type Newest = HashMap<u64, u64>;
 
 type Lanes = HashMap<CollectionId, HashMap<Lane, Arc<Mutex<Newest>>>>;
 
 static LANES: LazyLock<parking_lot::Mutex<Lanes>> = LazyLock::new(Default::default);
 
-/// Guard that keeps other requests of the same lane from changing the replica.
+/// Guard that prevents other requests in the same sequence ([`Lane`]) from changing the replica.
 pub type Turn = Option<OwnedMutexGuard<Newest>>;
 
-/// Waits for the earlier requests of the lane. Requests from unpatched nodes have no number and do not wait.
+/// Waits for the earlier requests in the same sequence. Requests from unpatched nodes are unnumbered and do not wait.
 ///
 /// # Errors
 /// A later request has already arrived, or an earlier one does not finish in time. Both errors are transient, because

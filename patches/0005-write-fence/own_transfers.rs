@@ -16,7 +16,7 @@ pub enum Progress {
 static TRANSFERS: LazyLock<Mutex<HashMap<(CollectionId, ShardId), Progress>>> =
     LazyLock::new(Mutex::default);
 
-/// Records that the start of a transfer is applied. The task of any earlier transfer has ended by then.
+/// Records that Raft has started a transfer. The tokio task of any earlier transfer has ended by then.
 pub fn begin(collection: &str, shard: ShardId) {
     let shard = (collection.to_owned(), shard);
     TRANSFERS.lock().insert(shard, Progress::Sending);
@@ -29,7 +29,8 @@ pub fn complete(collection: &str, shard: ShardId) {
     }
 }
 
-/// Called for a Raft snapshot, which does not show whether a listed transfer has been restarted in the meantime.
+/// Forgets the progress of all transfers. Call it after a Raft snapshot, which does not show whether a transfer has
+/// been restarted in the meantime.
 pub fn forget_all() {
     TRANSFERS.lock().clear();
 }

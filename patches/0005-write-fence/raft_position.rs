@@ -34,10 +34,10 @@ const READS: [&str; 7] = [
     "Scroll",
 ];
 
-/// The entry that is being applied. State changes are attributed to it.
+/// The index of the Raft entry that is being applied. Changes to replica states are tagged with it.
 static APPLYING: AtomicU64 = AtomicU64::new(0);
 
-/// The last fully applied entry.
+/// The index of the last fully applied Raft entry.
 static APPLIED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
@@ -54,27 +54,27 @@ pub struct Number {
 /// The period in which one process orders the writes of a shard. A later term supersedes every earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term {
-    /// A Raft entry after which that process holds the first replica.
+    /// A Raft index at which the ordering process held the shard's first replica.
     pub entry: u64,
-    /// Distinguishes the terms of one entry, which all belong to one peer.
+    /// Distinguishes terms that have the same `entry`. All such terms belong to the same peer.
     pub round: u64,
 }
 
-/// Identifies a write across all attempts of the node that received it from the client.
+/// Identifies a client's write across all retries by the node that received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub process: u64,
     pub serial: u64,
-    /// That process waits for no write to this shard with a lower serial.
+    /// The lowest serial number among the writes to this shard that the sending process is still waiting for.
     pub oldest_open: u64,
 }
 
 /// The role of a request in an ordered write (patch `ordered-writes`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// To the first replica.
+    /// The write is being forwarded to the shard's first replica, which orders it.
     Forwarded(Ticket),
-    /// From the first replica to the others.
+    /// The first replica is sending the write to the other replicas.
     Replicated(Term),
 }
 
@@ -88,7 +88,7 @@ impl Order {
         }
     }
 
-    /// From the value of [`ORDER_HEADER`].
+    /// Parses the value of [`ORDER_HEADER`].
     pub fn read(header: &str) -> Option<Self> {
         let numbers: Option<Vec<u64>> = header.split('-').map(|n| n.parse().ok()).collect();
         match numbers?[..] {
@@ -113,7 +113,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// From the values of [`HEADER`] and [`NUMBER_HEADER`].
+    /// Parses the values of [`HEADER`] and [`NUMBER_HEADER`].
     pub fn read(applied: Option<&str>, number: Option<&str>) -> Self {
         let number = number.and_then(|number| {
             let (stream, count) = number.split_once('-')?;
@@ -142,23 +142,23 @@ pub fn process() -> u64 {
     *PROCESS
 }
 
-/// The entry `index` is about to be applied.
+/// Records that Raft entry `index` is about to be applied.
 pub fn set_applying(index: u64) {
     APPLYING.store(index, Ordering::Release);
 }
 
-/// Everything up to the entry `index` is applied.
+/// Records that all Raft entries up to `index` have been applied.
 pub fn set_applied(index: u64) {
     set_applying(index);
     APPLIED.send_replace(index);
 }
 
-/// The entry that is being applied, or else the last one that was.
+/// Returns the index of the Raft entry that is being applied or, if there is none, of the last applied entry.
 pub fn applying() -> u64 {
     APPLYING.load(Ordering::Acquire)
 }
 
-/// The last applied entry, and a way to wait for the next.
+/// Subscribes to the index of the last applied Raft entry.
 pub fn applied() -> watch::Receiver<u64> {
     APPLIED.subscribe()
 }
@@ -197,7 +197,7 @@ pub fn sign(request: &mut Request<()>) {
         let number = format!("{stream}-{}", SENT.fetch_add(1, Ordering::Relaxed));
         let number = number.parse().expect("digits are ASCII");
         request.metadata_mut().insert(NUMBER_HEADER, number);
-        // A transfer forwards writes in the order of its source, whatever their term.
+        // Writes that a transfer forwards need no order header: they follow the source's order, whatever their term.
         if let Some(order) = order().filter(|_| !by_transfer) {
             let order = order.header().parse().expect("digits are ASCII");
             request.metadata_mut().insert(ORDER_HEADER, order);
@@ -210,12 +210,12 @@ pub fn forward<F: Future>(request: F) -> TaskLocalFuture<(), F> {
     FORWARD.scope((), request)
 }
 
-/// Sends the requests of `write` with this role.
+/// Runs `write` in a scope in which its outgoing requests carry `order` in a header.
 pub fn with_order<F: Future>(order: Order, write: F) -> TaskLocalFuture<Order, F> {
     ORDER.scope(order, write)
 }
 
-/// The role that [`with_order`] has set.
+/// Returns the value that the enclosing [`with_order`] has set, if any.
 pub fn order() -> Option<Order> {
     ORDER.try_with(|order| *order).ok()
 }

@@ -36,7 +36,7 @@ impl TransportChannelPool {
     pub async fn silence(&self, uri: &Uri) -> Status {
         sleep(UNASKED).await;
         loop {
-            // Outside the timeout, because this can wait for connections to other peers.
+            // Get the channel outside the timeout, because this can block on connections to other peers.
             let Some(Ok(channel)) = self.get_pooled_channel(uri).await else {
                 sleep(STEP).await;
                 continue;

@@ -16,32 +16,34 @@ pub fn kept(config: Config) -> Config {
     }
 }
 
-/// The entrypoint ensures that the terms of successive clusters of one service differ above this many low bits.
+/// The number of low bits in a Raft term that count elections. The entrypoint ensures that the higher bits differ
+/// between successive clusters of one service.
 const CLUSTER_BITS: u32 = 32;
 
 /// Whether `message` comes from an unknown peer with a term of an earlier cluster. Such a message must get no reply.
 ///
 /// With `pre_vote`, a node replies to a stale message with its current term. Peers of a former cluster must not learn
-/// that term: it is all that protects a survivor that has bootstrapped a new cluster from them.
+/// that term: it is all that keeps them from disrupting a node that has since bootstrapped a new cluster.
 pub fn is_of_a_former_cluster<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
     // Proposals have no term. A leader of this cluster that this node does not know yet must learn our term.
     let earlier = message.term > 0 && message.term >> CLUSTER_BITS < raft.term >> CLUSTER_BITS;
     earlier && raft.prs().get(message.from).is_none()
 }
 
-/// Whether `message` is a snapshot from before the one that this node has requested.
+/// Whether `message` is a Raft snapshot that is older than the one that this node has requested.
 ///
-/// While a request is open, the library loads any snapshot and discards the log after it. The leader may have counted
-/// those entries as stored here, and its next heartbeat would make the library panic.
+/// While a snapshot request is pending, raft-rs loads any snapshot and discards the log after it. The leader may have
+/// counted those entries as stored here, and its next heartbeat would make raft-rs panic.
 pub fn is_an_outdated_snapshot<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
     message.get_msg_type() == MessageType::MsgSnapshot
         && message.get_snapshot().get_metadata().index < raft.pending_request_snapshot
 }
 
-/// Whether `message` appends entries that do not follow the index which it names.
+/// Whether `message` is an append whose first entry does not directly follow `message.index`.
 ///
-/// Qdrant has the library batch appends, and it adds any entries to an append that has none yet. The follower would
-/// confirm entries that it lacks. The leader sends them again, as after any lost message.
+/// Qdrant enables append batching, with which raft-rs adds entries to an empty append without checking their index. The
+/// follower would then acknowledge entries that it does not have. Dropping the message is safe: the leader resends
+/// them.
 pub fn is_a_broken_append(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() == MessageType::MsgAppend && first.is_some_and(|first| first.index != message.index + 1)
@@ -146,7 +148,8 @@ mod tests {
         assert_eq!(after, (0, 0));
     }
 
-    /// The third node stores an entry and requests a snapshot. Then it receives a delayed one, and a heartbeat.
+    /// The third node stores an entry and requests a snapshot. Then it receives a delayed, older snapshot and a
+    /// heartbeat.
     fn delayed_snapshot(drop_outdated: bool) {
         let mut nodes: Vec<_> = (1..=NODES).map(|id| node(id, kept)).collect();
         nodes[0].campaign().unwrap();

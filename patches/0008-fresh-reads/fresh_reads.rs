@@ -81,7 +81,7 @@ pub fn answer(question: &[u8], index: u64) {
 
 #[derive(Clone, Copy, Default)]
 struct Proof {
-    /// The highest caller number that this read index covers.
+    /// Callers are numbered in order of arrival. This read index is valid for all callers up to this number.
     good_for: u64,
     /// The Raft entry that must be applied before those callers continue.
     index: u64,

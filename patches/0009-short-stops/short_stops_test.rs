@@ -33,7 +33,7 @@ async fn hears_an_update(mut from: TcpStream) {
     let mut bytes = [0; 4096];
     while heard < AN_UPDATE {
         heard += match from.read(&mut bytes).await {
-            // No update arrives on this connection, so leave it to the other one.
+            // This connection has closed without an update, so let the other connection finish the test.
             Ok(0) | Err(_) => std::future::pending().await,
             Ok(more) => more,
         };

@@ -22,7 +22,7 @@ use crate::proxy_segment::ProxySegment;
 /// Stored among the segment's files. An unpatched Qdrant ignores it.
 const FILE: &str = "pending_deletions.json";
 
-/// Each point with the operation that deleted it.
+/// The id of each deleted point, with the sequence number of the operation that deleted it.
 type Deletions = Vec<(SeqNumberType, PointIdType)>;
 
 /// Adds the deletions of this proxy to the archive, before the files of its segment.

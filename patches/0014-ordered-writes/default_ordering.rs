@@ -27,7 +27,8 @@ fn parse(value: &str) -> anyhow::Result<WriteOrdering> {
     }
 }
 
-/// The defaults of a REST write's query. `wait` and `ordering` have the same attribute, so one hook changes both.
+/// Provides the defaults for the query parameters of a REST write. It also covers `wait`, because the patch replaces
+/// the serde attribute that `wait` and `ordering` both have.
 pub trait RestDefault {
     fn get() -> Self;
 }

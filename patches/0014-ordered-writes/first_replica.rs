@@ -21,7 +21,7 @@ use crate::write_order::{self, ShardOrder};
 /// Marks the errors of a first replica, so that the sender does not mistake them for a failure to reach it.
 const INCOMPLETE: &str = "The write was not completed on all replicas";
 
-/// How long after the start of a term the writes that it has interrupted may still be on some replicas only.
+/// How long after a new term starts an interrupted write may still have reached only some of the replicas.
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state and outcome of one attempt to replicate a write.
@@ -31,9 +31,9 @@ struct Attempt {
     is_retry: bool,
     /// Why an earlier attempt failed on the local replica. This attempt goes only to the other replicas.
     local_failure: Option<CollectionError>,
-    /// The term is too old for an interrupted write to explain a disagreement about a point.
+    /// The term is so old that an interrupted write can no longer explain why the replicas disagree about a point.
     dispute_is_final: bool,
-    /// Earlier attempts have failed on replicas that answer health checks, so those count as failed now.
+    /// Replicas have failed repeatedly although they pass health checks, so the next failure deactivates them.
     failure_is_final: bool,
     /// A replica that did not confirm the write has since passed a health check.
     answered_late: Cell<bool>,
@@ -41,9 +41,9 @@ struct Attempt {
     disputed: Cell<bool>,
     /// The write was sent to the replicas.
     sent: Cell<bool>,
-    /// A replica did not answer, and may still apply it.
+    /// A replica did not respond, and may still apply the write.
     unanswered: Cell<bool>,
-    /// No replica has applied it, not even the local one, so a retry is of no use.
+    /// The error, if every replica rejected the write, including the local one. A retry would not help.
     rejection: RefCell<Option<CollectionError>>,
 }
 
@@ -51,15 +51,15 @@ tokio::task_local! {
     static ATTEMPT: Attempt;
 }
 
-/// The failure that the current attempt reports for the local replica, instead of writing to it. Like any replica, it
-/// is deactivated only if enough others accept the write.
+/// Returns the local replica's error from an earlier attempt, which this attempt reports instead of writing to it
+/// again. Like any replica, the local one is deactivated only if enough others accept the write.
 pub(super) fn local_failure() -> Option<CollectionError> {
     ATTEMPT.try_with(|attempt| attempt.local_failure.clone()).ok()?
 }
 
-/// Records what the replicas have answered to the current attempt.
+/// Records the replicas' responses to the current attempt.
 pub(super) fn record(successes: &[(PeerId, UpdateResult)], failures: &[(PeerId, CollectionError)]) {
-    // An unordered write has no attempt.
+    // `ATTEMPT` is not set for an unordered write.
     let _unordered = ATTEMPT.try_with(|attempt| {
         let errors = || failures.iter().map(|(_, error)| error);
         attempt.sent.set(true);
@@ -80,8 +80,8 @@ fn is_superseded(error: &CollectionError) -> bool {
     is_again(error) || holders::refused_until(error).is_some()
 }
 
-/// Whether the first replica has applied its rate limit already. A second limit could reject the write on some replicas
-/// only.
+/// Whether the write has already passed the first replica's rate limiter. Checking the limit again could reject the
+/// write on only some of the replicas.
 pub(super) fn is_admitted() -> bool {
     let by_sender = || write_order::term().is_some();
     ATTEMPT.try_with(|attempt| attempt.is_retry).unwrap_or_else(|_| by_sender())
@@ -90,13 +90,13 @@ pub(super) fn is_admitted() -> bool {
 /// The points that an operation reads or changes; `None` stands for every point.
 fn touched(operation: &CollectionUpdateOperations) -> Option<Vec<PointIdType>> {
     match operation {
-        // Raft has ordered it, and building an index must not hold up other writes.
+        // Index operations lock no points: Raft already orders them, and building an index must not block other writes.
         CollectionUpdateOperations::FieldIndexOperation(_) => Some(Vec::new()),
         _ => operation.point_ids(),
     }
 }
 
-/// Counts a write as unsettled until it is dropped.
+/// Guard that counts a write as partially replicated until the guard is dropped.
 struct Unsettled<'a>(&'a watch::Sender<usize>);
 
 impl<'a> Unsettled<'a> {
@@ -113,8 +113,8 @@ impl Drop for Unsettled<'_> {
 }
 
 impl ShardReplicaSet {
-    /// Ends the current attempt before replicas are deactivated for a missing point, unless they are a minority and no
-    /// interrupted write can explain the difference.
+    /// Fails the current attempt, so that replicas are not deactivated for reporting a missing point. They are
+    /// deactivated only if they are not the majority and no interrupted write can explain the difference.
     ///
     /// # Errors
     /// The point is missing.
@@ -131,12 +131,12 @@ impl ShardReplicaSet {
             attempt.disputed.set(point.is_disputed() && !attempt.dispute_is_final);
             attempt.disputed.get() || point.is_majority()
         });
-        // An unordered write has no attempt.
+        // `ATTEMPT` is not set for an unordered write.
         if ends.unwrap_or(false) { Err(point.error) } else { Ok(()) }
     }
 
-    /// Ends the current attempt before unreachable replicas are deactivated, if this node may be at fault. Other
-    /// replicas may have responded just before it was partitioned.
+    /// Fails the current attempt if this node may be the one that is partitioned, so that unreachable replicas are not
+    /// deactivated. Other replicas may have responded just before the partition began.
     ///
     /// # Errors
     /// The failure of another replica. The write is retried.
@@ -164,7 +164,8 @@ impl ShardReplicaSet {
     /// the forwarding node had applied.
     ///
     /// # Errors
-    /// A refusal ([`holders::refused_until`]) if another replica is the first now; otherwise the write has failed.
+    /// A retryable error (see [`holders::refused_until`]) if this is no longer the shard's first replica. Any other
+    /// error means that the write has failed.
     pub(super) async fn replicate_in_order(
         &self,
         order: &ShardOrder,
@@ -189,7 +190,7 @@ impl ShardReplicaSet {
     ) -> CollectionResult<UpdateResult> {
         let (collection, shard) = (&self.collection_id, self.shard_id);
         let mut locked = order.locks.lock(touched(&write.operation)).await;
-        // While replicas are unreachable, new writes wait here: those that time out are on no replica.
+        // While replicas are unreachable, new writes wait here, so that a write that times out has reached no replica.
         let mut settled = order.unsettled.subscribe();
         let settled = timeout_at(write.deadline(), settled.wait_for(|count| *count == 0));
         if settled.await.is_err() {
@@ -228,7 +229,7 @@ impl ShardReplicaSet {
             };
             was_sent |= sent;
             if disputed {
-                // The interrupted write needs the same lock.
+                // Release the locks, because the retry of the interrupted write needs them.
                 drop((locked, unsettled.take()));
                 sleep(backoff(retries)).await;
                 retries += 1;
@@ -256,7 +257,8 @@ impl ShardReplicaSet {
         }
     }
 
-    /// The term of this process, if it holds the first replica.
+    /// Returns this process's term for ordering writes, starting one if necessary. Fails unless it holds the first
+    /// replica.
     async fn own_term(&self, order: &ShardOrder) -> CollectionResult<Term> {
         let (collection, shard) = (&self.collection_id, self.shard_id);
         let is_first = || self.first_replica() == Some(self.this_peer_id());
@@ -266,7 +268,8 @@ impl ShardReplicaSet {
             }
             order.terms.end(term);
         }
-        // Terms of one entry must belong to one peer, so the replicas are read between two entries.
+        // All terms with the same Raft index must belong to one peer, so read the replica list while no entry is being
+        // applied.
         let give_up_at = Instant::now() + RETRY_FOR;
         loop {
             let entry = raft_position::applying();

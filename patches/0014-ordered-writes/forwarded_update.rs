@@ -14,8 +14,8 @@ use crate::shards::shard::ShardId;
 use crate::shards::shard_trait::WaitUntil;
 
 impl Collection {
-    /// Like `update_from_peer`, but this node's quota does not reject an ordered write: it concerns only the local
-    /// replica.
+    /// Like `update_from_peer`, but does not reject an ordered write because of this node's quota, which applies only
+    /// to the local replica.
     ///
     /// # Cancel safety
     ///

@@ -1,8 +1,8 @@
-//! Decides what it means when a write finds a point on some replicas only.
+//! Handles a write that finds a point on only some of the replicas.
 //!
-//! Upstream deactivates the replicas that report it missing. But when the first replica changes, an upsert or a
-//! deletion is on some replicas until its sender has repeated it. Also, a transfer's target can still hold a point that
-//! is deleted.
+//! Upstream deactivates the replicas that report the point as missing. But when the first replica changes, an upsert or
+//! a deletion may have reached only some replicas until its sender retries it. Also, a transfer's target can still hold
+//! a point that has been deleted.
 
 use crate::operations::types::{CollectionError, UpdateResult, UpdateStatus};
 use crate::shards::shard::PeerId;
@@ -36,7 +36,7 @@ impl MissingPoint {
         self.found_on > 0
     }
 
-    /// Whether "not found" is the answer of the majority, which must not be deactivated for it.
+    /// Whether most replicas report the point as missing, in which case they must not be deactivated.
     pub fn is_majority(&self) -> bool {
         self.missing_on > self.found_on
     }

@@ -21,10 +21,10 @@ use crate::shards::shard_trait::WaitUntil;
 use crate::silent_holders::unless_silent;
 use crate::{holders, write_order};
 
-/// How long a write that may be on some replicas is retried, whatever the client's timeout.
+/// How long a write that may have reached some replicas is retried, regardless of the client's timeout.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(30);
 
-/// How long a node waits for a Raft entry that another has applied.
+/// How long a node waits to apply a Raft entry that another node has already applied.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 pub(super) fn backoff(retries: u32) -> Duration {
@@ -80,7 +80,8 @@ impl ShardReplicaSet {
             let applied = *raft_position::applied().borrow();
             let first = self.first_replica();
             if open.0 != first {
-                // The result that an earlier first replica remembers is outdated once another has begun the write.
+                // The first replica has changed, so use a new ticket: a result cached under the old one is now
+                // outdated.
                 open = (first, order.open.open());
             }
             let remote = first.filter(|first| *first != self.this_peer_id());
@@ -118,7 +119,8 @@ impl ShardReplicaSet {
         }
     }
 
-    /// A clone, because Raft cannot change the replicas while the list is locked.
+    /// Returns a clone of the peer's remote shard, because holding the lock would block Raft from changing the
+    /// replicas.
     async fn remote(&self, peer: PeerId) -> Option<RemoteShard> {
         self.remotes.read().await.iter().find(|remote| remote.peer_id == peer).cloned()
     }
@@ -133,8 +135,8 @@ impl ShardReplicaSet {
         unless_silent(&remote, raft_position::with_order(Order::Forwarded(ticket), forward)).await
     }
 
-    /// Proposes an unreachable first replica as Dead, on the same condition as an unordered write: enough other
-    /// replicas for the write consistency factor are reachable. A node that is itself partitioned proposes nothing.
+    /// Proposes marking an unreachable first replica as Dead. As for an unordered write, enough other replicas must be
+    /// reachable to satisfy the write consistency factor. A node that is itself partitioned proposes nothing.
     async fn fail_over(&self, first: PeerId, applied: u64, error: &CollectionError) {
         let replicas = self.peers();
         let factor = self.collection_config.read().await.params.write_consistency_factor;
@@ -144,7 +146,7 @@ impl ShardReplicaSet {
         if !successors || cut_off || self.one_is_back(vec![first]).await {
             return;
         }
-        // It may have been rebuilt since it failed.
+        // Check again, because the replica may have been rebuilt since it failed.
         if self.first_replica() == Some(first) && self.may_write(applied).is_ok() {
             log::warn!(
                 "Failed to update shard {}:{} through its first replica on peer {first}, error: {error}",

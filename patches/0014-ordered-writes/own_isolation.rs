@@ -29,7 +29,7 @@ impl ShardReplicaSet {
         matches!(timeout(within, remote.health_check()).await, Ok(Ok(())))
     }
 
-    /// Whether `needed` of these peers answer.
+    /// Whether at least `needed` of these peers respond to a health check.
     pub(super) async fn reaches(&self, peers: Vec<PeerId>, needed: usize) -> bool {
         let checks: FuturesUnordered<_> = peers.into_iter().map(|peer| self.answers(peer, CHECK)).collect();
         checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed

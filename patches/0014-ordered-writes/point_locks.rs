@@ -9,18 +9,18 @@ use std::sync::Arc;
 use segment::types::PointIdType;
 use tokio::sync::{Mutex, OwnedMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Locked for as long as its write runs or waits.
+/// A mutex that one write holds for as long as it is waiting or running. Later writes wait on it.
 type Running = Arc<Mutex<()>>;
 
 /// The locks of one shard.
 #[derive(Default)]
 pub struct PointLocks {
     shard: RwLock<()>,
-    /// The last write that asked for each point.
+    /// For each point, the mutex of the most recent write to it.
     last: parking_lot::Mutex<HashMap<PointIdType, Running>>,
 }
 
-/// Holds back conflicting writes until it is dropped.
+/// Guard that blocks conflicting writes until it is dropped.
 pub enum Locked<'a> {
     Shard { _all: RwLockWriteGuard<'a, ()> },
     Points { _some: Points<'a> },
@@ -38,7 +38,7 @@ impl PointLocks {
     ///
     /// # Cancel safety
     ///
-    /// Not cancel safe: later writes wait for the earlier ones only through this one.
+    /// Not cancel safe: later writes wait only for this one, so cancelling it would let them overtake earlier writes.
     pub async fn lock(&self, ids: Option<Vec<PointIdType>>) -> Locked<'_> {
         let Some(ids) = ids else {
             return Locked::Shard {
@@ -77,7 +77,7 @@ impl Drop for Points<'_> {
             }
         }
         if last.is_empty() {
-            // One large batch must not keep its memory.
+            // Release the memory that a large batch may have allocated.
             last.shrink_to(1024);
         }
     }

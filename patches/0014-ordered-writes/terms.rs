@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use api::grpc::raft_position::Term;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-/// The terms of one shard on one node.
+/// One node's record of the terms (periods in which one process orders the writes) of a shard.
 #[derive(Default)]
 pub struct Terms {
     latest: parking_lot::Mutex<Latest>,
-    /// The term whose writes may enter the write-ahead log. Each holds the read lock until it has.
+    /// The term whose writes may enter the write-ahead log. Each write holds the read lock until it is in the log.
     open: std::sync::Arc<RwLock<Term>>,
 }
 
@@ -21,13 +21,13 @@ struct Latest {
     term: Term,
     /// Whether this process orders the writes of this term.
     own: bool,
-    /// When this process began it.
+    /// When this process started the term; `None` if another process did.
     began: Option<Instant>,
-    /// The Raft entry of the latest term of another process.
+    /// The Raft index of the latest term that another process started.
     foreign_entry: u64,
 }
 
-/// While it is held, no write of a later term enters the write-ahead log.
+/// Guard that keeps writes of later terms out of the write-ahead log until it is dropped.
 pub type InTerm = OwnedRwLockReadGuard<Term>;
 
 impl Terms {
@@ -42,22 +42,24 @@ impl Terms {
         self.latest.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    /// The Raft entry of the latest term in which another process has written here.
+    /// Returns the Raft index of the latest term in which another process has written to this replica.
     pub fn foreign_entry(&self) -> u64 {
         self.latest.lock().foreign_entry
     }
 
-    /// Returns a term of this process, which holds the first replica after Raft entry `entry`.
+    /// Returns this process's term, starting one if necessary. The process must hold the first replica at Raft index
+    /// `entry`.
     ///
     /// # Errors
-    /// The later term that it has seen.
+    /// Returns the later term if this node has already seen one.
     pub fn begin(&self, entry: u64) -> Result<Term, Term> {
         let mut latest = self.latest.lock();
         if entry < latest.term.entry {
             return Err(latest.term);
         }
         if !latest.own {
-            // The time makes the rounds of a restarted process later than those that the replicas remember.
+            // Derive `round` from the clock, so that after a restart it still exceeds the values that replicas have
+            // seen.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let round = (now.as_millis() as u64).max(latest.term.round + 1);
             (latest.term, latest.own, latest.began) = (Term { entry, round }, true, Some(Instant::now()));
@@ -76,7 +78,7 @@ impl Terms {
     /// Admits a write of `term`, once the admitted writes of earlier terms are in the log.
     ///
     /// # Errors
-    /// The later term that supersedes it.
+    /// Returns the later term if `term` has been superseded.
     pub async fn enter(&self, term: Term) -> Result<InTerm, Term> {
         {
             let mut latest = self.latest.lock();

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
 
-/// Shared by all shards, so that serials do not start again when a collection is created again.
+/// The next serial number for a write. All shards share it, so that it does not restart when a collection is recreated.
 static SERIAL: AtomicU64 = AtomicU64::new(0);
 
 /// The writes to one shard that this process has received from clients and not answered yet.

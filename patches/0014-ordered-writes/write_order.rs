@@ -20,7 +20,7 @@ use crate::operations::types::CollectionResult;
 use crate::shards::CollectionId;
 use crate::shards::shard::ShardId;
 
-/// How long a write waits for those of an earlier term before its sender has to retry.
+/// How long a write waits for the writes of an earlier term before its sender has to retry.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub struct ShardOrder {
     pub terms: terms::Terms,
     pub open: tickets::OpenWrites,
     pub forwarded: tickets::ForwardedWrites,
-    /// The number of writes that may be on some replicas only and are being sent again.
+    /// The number of writes that may have reached only some of the replicas and are being retried.
     pub unsettled: watch::Sender<usize>,
 }
 
@@ -50,7 +50,7 @@ pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
 }
 
-/// The term of the current write, if a first replica has ordered it: this one, or the sender.
+/// Returns the term of the current write if a first replica, on this node or on the sending node, has ordered it.
 pub fn term() -> Option<Term> {
     match raft_position::order().or(raft_position::sender().order)? {
         Order::Replicated(term) => Some(term),
@@ -61,7 +61,8 @@ pub fn term() -> Option<Term> {
 /// Admits the current write to the local replica. Unordered writes always pass.
 ///
 /// # Errors
-/// Its term is superseded, or began before a replica joined. Its first replica has to catch up and retry.
+/// The write's term has been superseded, or began before a replica was added. The first replica has to catch up with
+/// Raft and retry.
 pub async fn enter(collection: &str, shard: ShardId) -> CollectionResult<Option<terms::InTerm>> {
     let Some(term) = term() else {
         return Ok(None);
@@ -71,7 +72,7 @@ pub async fn enter(collection: &str, shard: ShardId) -> CollectionResult<Option<
     let in_term = entered
         .unwrap_or(Err(term))
         .map_err(|later| holders::refusal(later.entry, collection, shard))?;
-    // A replica that a transfer has filled does not remember the terms that its source has seen.
+    // Check the fence too: a replica that was created by a transfer does not know the terms that its source has seen.
     holders::check(collection, shard, term.entry)?;
     Ok(Some(in_term))
 }

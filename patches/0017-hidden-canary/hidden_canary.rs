@@ -1,4 +1,4 @@
-//! Leaves the entrypoint's canaries out of the list of collections.
+//! Hides the entrypoint's temporary canary collections from the list of collections.
 
 use api::rest::models::CollectionsResponse;
 use storage::content_manager::errors::StorageError;
@@ -7,7 +7,8 @@ use storage::dispatcher::Dispatcher;
 const PREFIX: &str = "entrypoint-canary-";
 const RECORD: &str = "entrypoint.canary";
 
-/// The record is read after the list, because a canary is recorded before it is created.
+/// Removes the canary collections from `list`. Their names are read from the cluster metadata after listing, because
+/// each name is recorded there before its collection is created.
 pub async fn hide(
     dispatcher: &Dispatcher,
     list: impl Future<Output = Result<CollectionsResponse, StorageError>>,

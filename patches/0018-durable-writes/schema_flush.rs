@@ -3,7 +3,7 @@
 use segment::common::operation_error::OperationResult;
 use shard::operations::{CollectionUpdateOperations, FieldIndexOperations, VectorNameOperations};
 
-/// v1.18 takes a `bool` for the mode. Later releases have a type of this name, which then shadows it.
+/// A shim for v1.18, where the flush mode is a `bool`. In later releases, Qdrant's own `FlushMode` shadows this type.
 #[allow(dead_code)]
 struct FlushMode;
 

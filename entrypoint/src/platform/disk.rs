@@ -1,5 +1,5 @@
-//! The task's local disk: the data label next to Qdrant's files, and the two ways to free the disk (delete or
-//! quarantine).
+//! The task's local disk: the data label, which records the cluster generation of Qdrant's files, and the two ways to
+//! free the disk (delete or quarantine).
 //!
 //! The entrypoint owns `<storage>/.entrypoint/`, where `stamp.json` records which generation the data belongs to and
 //! `aside/` holds quarantined data. Everything else in the storage directory is Qdrant's. `planner::destruction`
@@ -31,7 +31,7 @@ const QUARANTINE: &str = "aside";
 /// A marker file that exists while Qdrant's files are being deleted or quarantined. An interrupted operation must be
 /// completed ([`Disk::finish`]) before the disk is used for anything else.
 const FREEING: &str = "freeing";
-/// The size limit for reading a data label. A real one has a few hundred bytes.
+/// The size limit for reading `stamp.json`, which normally has a few hundred bytes.
 const LABEL_LIMIT: u64 = 64 << 10;
 
 /// An error on the task's local disk.
@@ -238,7 +238,7 @@ impl Disk {
         }
     }
 
-    /// Removes the readiness marker, because the data with which this task became ready is gone.
+    /// Removes the marker file that records that this task became ready.
     pub(crate) fn unmark_served(&self) -> Result<(), DiskError> {
         let path = self.state_dir().join(SERVED);
         fs::remove_file(&path).at("remove", &path)?;
@@ -275,7 +275,7 @@ impl Disk {
         Ok(Some(label))
     }
 
-    /// Writes the data label atomically and durably.
+    /// Atomically and durably writes the data label, which records the cluster generation of the data on this disk.
     pub(crate) fn write_label(&self, label: &DataLabel) -> Result<(), DiskError> {
         let path = self.state_dir().join(LABEL);
         let bytes = serde_json::to_vec(label).map_err(|error| DiskError::Record {
@@ -295,13 +295,13 @@ impl Disk {
         raft::raise_term(&self.storage, least)
     }
 
-    /// Deletes Qdrant's files and the data label. The caller must check `planner::destruction` immediately before.
+    /// Deletes Qdrant's files and `stamp.json`. The caller must check `planner::destruction` immediately before.
     pub(crate) fn discard(&self) -> Result<(), DiskError> {
         self.finish()?;
         self.begin_freeing("")
     }
 
-    /// Moves Qdrant's files to `.entrypoint/aside/<name>` and removes the data label. The caller must check
+    /// Moves Qdrant's files to `.entrypoint/aside/<name>` and removes `stamp.json`. The caller must check
     /// `planner::destruction` immediately before.
     pub(crate) fn quarantine(&self, name: &str) -> Result<(), DiskError> {
         if self.finish()? {
@@ -322,8 +322,9 @@ impl Disk {
         self.free(target)
     }
 
-    /// Quarantines Qdrant's files under `target`, or deletes them if it is empty, then removes the data label and
-    /// finally the marker file. Every step is safe to repeat after a crash. Call [`Disk::check_safe_to_free`] first.
+    /// Moves Qdrant's files to the quarantine directory `target`, or deletes them if `target` is empty. Then removes
+    /// `stamp.json` and finally the marker file. Every step is safe to repeat after a crash. Call
+    /// [`Disk::check_safe_to_free`] first.
     fn free(&self, target: &str) -> Result<(), DiskError> {
         let quarantined =
             (!target.is_empty()).then(|| self.state_dir().join(QUARANTINE).join(target));

@@ -23,8 +23,8 @@ pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 /// The key of the cluster identity, which proves that a peer is a member of a generation.
 pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
     MetadataKey::plain(CLUSTER_IDENTITY_KEY);
-/// The admissions and drains that the controller has granted. They share one record, so that only one of each can be
-/// active.
+/// The controller's current instructions to tasks: which task may join or become ready, and which is being drained.
+/// They share one record, so that only one of each can be active.
 pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
 /// The shards that have lost their last replica.
 pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");

@@ -135,7 +135,7 @@ pub(crate) struct Qdrant {
     unreachable: Option<String>,
     last_exit: Option<Exit>,
     last: Option<ClusterInfo>,
-    /// The commit index and the time at which the cluster metadata was last seen to hold no admission or drain.
+    /// The commit index and time of the last read that found no admission or drain in the cluster metadata.
     no_orders_at: Option<(u64, Instant)>,
     ready: ReadyWatch,
     cluster_identity: Option<ClusterIdentity>,

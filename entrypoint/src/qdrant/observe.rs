@@ -17,8 +17,8 @@ use crate::log::observed;
 const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 
 impl Qdrant {
-    /// Checks the Qdrant process, then queries its REST API. `restoring` is this task's data label, passed only while
-    /// the restore that began its generation is not known to be finished.
+    /// Checks the Qdrant process, then queries its REST API. `restoring` identifies the generation of the local data,
+    /// and is `Some` only while that generation's initial restore may still be running.
     pub(crate) async fn observe(
         &mut self,
         probe_commit: bool,
@@ -106,8 +106,8 @@ impl Qdrant {
         self.inspector.invalidate();
     }
 
-    /// Reads the cluster identity from the local cluster metadata. A complete identity is cached: only its restore
-    /// state can still change, and that is read separately.
+    /// Reads the cluster identity from the local cluster metadata. It is cached once the cluster has reached its
+    /// initial size: after that only its restore state can change, which is read separately.
     async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
         if let Some(cluster_identity) = &self.cluster_identity
             && cluster_identity.complete

@@ -19,7 +19,8 @@ use crate::runtime::leader::{LeaderJob, Leadership, Next};
 
 /// The delay between two requests for a replica's point count.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Clock requests, which a node serves from memory, are spaced by [`PAUSE`] divided by this number.
+/// The delay between two requests for write clocks is [`PAUSE`] divided by this number. They are cheap, because a node
+/// serves them from memory.
 const SHORT_PAUSE: u32 = 10;
 /// The shorter interval between comparisons after a repair and while a difference is unconfirmed. Until the next
 /// comparison, the controller may pick a replica that is missing writes as a transfer source.
@@ -29,7 +30,7 @@ pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
 pub(super) const FEW: usize = 20;
 /// The number of comparisons that it takes to detect a difference.
 const RUNS_TO_DETECT: u32 = 2;
-/// Replicas with more points than this are only estimated, because Qdrant collects all point ids for an exact count.
+/// The point count of a larger replica is only estimated, because Qdrant collects all point ids for an exact count.
 const EXACT_LIMIT: u64 = 2_000_000;
 
 /// The leader job that compares the replicas' clocks.

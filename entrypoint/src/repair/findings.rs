@@ -67,8 +67,8 @@ impl Findings {
         self.update(|current| drop(current.content.remove(shard)));
     }
 
-    /// Queues for the controller which replicas of a shard are missing data. The new result replaces a queued one,
-    /// except that it cannot weaken a queued report of missing writes.
+    /// Reports to the controller which replicas of a shard are missing data. The report replaces one that is still
+    /// queued, but never downgrades a queued finding that writes are missing.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.shared_status.send_if_modified(|shared_status| {
             let pending = shared_status

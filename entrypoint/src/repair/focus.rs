@@ -13,10 +13,10 @@ use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{Purpose, RepairAction};
 
-/// How long the controller may read only the collections in focus before it reads all collections again.
+/// How long the controller may read only the changing collections before it must read all collections again.
 const MAX_DURATION: Duration = Duration::from_secs(10);
 
-/// The collections that last received replicas, and the time since which no other collection has been read.
+/// The collections to which replicas were last added, and when the controller began to read only those.
 #[derive(Debug, Default)]
 pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
 
@@ -41,7 +41,7 @@ impl Focus {
             .is_some()
     }
 
-    /// Returns the collections in focus, or `None` if all must be read.
+    /// Returns the collections to which reads are restricted, or `None` if all must be read.
     pub(super) fn names(&self) -> Option<&BTreeSet<CollectionName>> {
         self.0.as_ref().map(|(names, _)| names)
     }

@@ -353,7 +353,8 @@ impl Controller {
             report: plan.report.clone(),
             at: Timestamp::now(),
         };
-        // A removed node quarantines its data based on `complete`, so only a read of all collections may set it.
+        // A removed node quarantines its data once it sees `complete` (no replica is missing), so set that flag only
+        // after reading all collections.
         let complete = plan.report.is_complete() && self.focus.names().is_none();
         self.show(page, plan.actions.is_empty(), complete, Some(cluster));
     }

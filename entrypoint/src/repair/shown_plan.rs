@@ -19,7 +19,8 @@ pub(crate) fn blind(why: &str) -> Value {
 }
 
 fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &Waiting> {
-    // The test write to Raft is made only when there is work to do. Otherwise, hide that its result is unknown.
+    // The test write to Raft is made only when there is work to do, so an idle controller does not list its unknown
+    // result as a reason to wait.
     plan.waiting_on.iter().filter(|why| {
         plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
     })

@@ -68,7 +68,8 @@ impl StaleRecordRemover {
         }
     }
 
-    /// The interval between checks for stale member records. A live task writes many heartbeats in half a loss timeout.
+    /// The interval between checks for stale member records. It is long enough for a live task to write many
+    /// heartbeats.
     fn every(&self) -> Duration {
         self.loss_timeout / 2
     }
@@ -206,8 +207,8 @@ async fn stop(ecs: Api, task: TaskId, stale_for: Duration) -> anyhow::Result<()>
     .await?
 }
 
-/// Decides whether a probe of a stale record's address may carry the API key: only if a Raft peer now has that address.
-/// That peer's node report then shows that the record's task is gone.
+/// Decides whether the API key may be sent when probing the address in a stale member record. It may only if a Raft
+/// peer now has that address; the peer's response then proves that the task in the record is gone.
 async fn trust_in(client: &Client, address: IpAddr) -> Trust {
     let Ok(Cluster::Enabled(info)) = client.cluster().await else {
         return Trust::RecordOnly;

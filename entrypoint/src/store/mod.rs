@@ -40,7 +40,8 @@ pub const MAX_VALUE: usize = 64 * 1024;
 /// because callers treat an unlisted record as nonexistent.
 pub const MAX_LISTED: usize = 4096;
 
-/// The limit for [`Store::folders`]. A replicated store that retains deleted backups gains 35,000 folders a year.
+/// The maximum number of directories that [`Store::folders`] returns. A replicated store that retains deleted backups
+/// grows by 35,000 directories a year.
 pub(crate) const MAX_FOLDERS: usize = 256 * MAX_LISTED;
 
 /// The outcome of an exclusive [`Store::create`]. Both outcomes are final: either our record is stored durably, or
@@ -94,17 +95,17 @@ pub trait Store: Send + Sync {
     /// list is never returned.
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError>;
 
-    /// Whether `key` appears in a listing of its folder. A listed key exists even if [`Store::read`] does not find it.
+    /// Whether `key` appears in its directory's listing. A listed key exists even if [`Store::read`] does not find it.
     ///
     /// # Errors
     /// See [`Store`].
     fn is_listed(&self, key: &Key) -> Result<bool, StoreError>;
 
-    /// Lists the names of the folders directly under `prefix` in ascending order, without descending into them.
+    /// Lists the names of the directories directly under `prefix` in ascending order, without descending into them.
     /// Symlinks and names that are not valid key segments are omitted. A nonexistent prefix yields an empty list.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above about a million folders; otherwise see [`Store`].
+    /// [`StoreError::TooMany`] above about a million directories; otherwise see [`Store`].
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError>;
 
     /// Removes `key` and returns whether it existed. Used only for the record of a task that is stopping or gone.
@@ -167,10 +168,10 @@ pub trait Store: Send + Sync {
     /// See [`Store`].
     fn settle(&self, key: &Key) -> Result<(), StoreError>;
 
-    /// Removes the folder `prefix` if it is empty, and then its empty parents. Aborted writers leave such folders.
+    /// Removes the directory `prefix` if it is empty, and then its empty parents. Aborted writes leave these behind.
     fn prune(&self, prefix: &Prefix);
 
-    /// Removes the blob `key` and returns whether it existed. Also removes folders that become empty, which
+    /// Removes the blob `key` and returns whether it existed. Also removes directories that become empty, which
     /// [`Store::folders`] would otherwise list forever.
     ///
     /// # Errors

@@ -58,9 +58,9 @@ pub(crate) enum Depth {
 
 /// The result of searching for the newest complete backup.
 enum Newest {
-    /// The name of the backup's folder.
+    /// The name of the backup's directory.
     Backup(String),
-    /// There are too many folders to list, so the newest backup is unknown.
+    /// There are too many backup directories to list, so the newest backup is unknown.
     Unlisted,
 }
 
@@ -213,7 +213,8 @@ impl StoreRecords {
         Ok(())
     }
 
-    /// Reads the clean-shutdown record of the highest formed generation. `newest` is the newest complete backup.
+    /// Reads the clean-shutdown record of the latest generation that formed a cluster. `newest` is the newest complete
+    /// backup.
     async fn ended(
         &self,
         store: &Store,
@@ -239,7 +240,7 @@ impl StoreRecords {
     async fn newest_backup(&self) -> Result<Option<Newest>, StoreRecordError> {
         let folders = match self.store.folders(&Prefix::new(layout::SETS)?).await {
             Ok(folders) => folders,
-            // With too many folders to list, assume that backups exist.
+            // If there are too many directories to list, assume that backups exist.
             Err(StoreError::TooMany { .. }) => return Ok(Some(Newest::Unlisted)),
             Err(error) => return Err(error.into()),
         };
@@ -331,7 +332,7 @@ impl StoreRecords {
         }
     }
 
-    /// Renews the lease of this task's claim on the next generation.
+    /// Renews the lease that gives this task the exclusive right to start the next cluster generation.
     pub(crate) async fn renew(
         &mut self,
         generation: &GenerationId,
@@ -382,7 +383,8 @@ impl StoreRecords {
         }
     }
 
-    /// Creates the claim for generation `number`. Returns the existing claim if a different one was created first.
+    /// Claims the exclusive right to start generation `number`. Returns the existing claim if a different one was
+    /// created first.
     pub(crate) async fn claim(
         &mut self,
         number: u64,
@@ -397,7 +399,8 @@ impl StoreRecords {
         &self.task
     }
 
-    /// Records the claim's outcome as formed. Returns the existing outcome if a different one was recorded first.
+    /// Records that the claimed generation has formed a cluster. Returns the existing outcome if a different one was
+    /// recorded first.
     pub(crate) async fn form(
         &mut self,
         formed: &ClusterIdentity,
@@ -422,7 +425,8 @@ impl StoreRecords {
             .await
     }
 
-    /// Records the claim's outcome as abandoned. Returns the existing outcome if a different one was recorded first.
+    /// Records that the attempt to start a generation was abandoned. Returns the existing outcome if a different one
+    /// was recorded first.
     pub(crate) async fn abandon(
         &mut self,
         number: u64,

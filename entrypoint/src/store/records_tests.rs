@@ -291,7 +291,7 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     std::fs::remove_dir_all(later).unwrap();
     file("20260228T190001Z", "tombstone.json");
     assert!(!is_newest(&mut a).await, "its backup is being deleted");
-    // Only the clean-shutdown record of the highest formed generation counts.
+    // A clean-shutdown record no longer counts once a later generation has formed a cluster.
     a.claim(2, &claim_of("a")).await.unwrap();
     a.form(&formed(2, "a")).await.unwrap();
     assert_eq!(look(&mut a).await.ended, None);

@@ -264,7 +264,8 @@ impl Task {
             (false, true) => self.disk.unmark_served()?,
             _ => {}
         }
-        // Publish the decision before acting, so that other tasks do not assume meanwhile that this task has no data.
+        // Publish the decision before acting on it, or other tasks could assume during the action that this task has no
+        // data.
         let record = decision_log::decision(seen, decision);
         let alarms = self.alarms(seen, decision);
         self.publish(seen, decision, &record, alarms.clone());

@@ -42,7 +42,7 @@ pub(crate) struct Observer {
 /// Selects what an iteration has to observe.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
-    /// The stage and generation from the local data label.
+    /// The lifecycle stage and cluster generation of the local data, as recorded on disk.
     pub stage: Option<(Stage, &'a GenerationId)>,
     /// This task is a ready member whose data is verified to belong to the cluster.
     pub settled: bool,
@@ -156,7 +156,8 @@ impl Observer {
         let mut answers = Vec::new();
         for (address, probe) in probes {
             let trust = targets.get(&address).copied().unwrap_or(Trust::RecordOnly);
-            // An address that keeps responding stays trusted with the API key while DNS and the store are down.
+            // Keep sending the API key to a trusted address for as long as it responds, even if DNS and the store are
+            // down.
             if let (Trust::Confirmed, Probe::Hello(_)) = (trust, &probe) {
                 self.live.confirm(address, now);
             }
@@ -254,7 +255,8 @@ fn addresses_in(store: &Store) -> BTreeSet<IpAddr> {
         .values()
         .rev()
         .filter_map(|g| host_of(&g.claim.uri));
-    // Only the first `STORE_ADDRESSES` are probed, so claimants come first, then the members that hold data.
+    // Only the first `STORE_ADDRESSES` addresses are probed, so put the tasks that claimed a generation first, then the
+    // members that hold data.
     let mut members: Vec<_> = store.members.values().collect();
     members.sort_by_key(|member| member.state == NodeState::Empty);
     let members = members.into_iter().map(|member| member.address);

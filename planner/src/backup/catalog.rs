@@ -14,38 +14,38 @@ use crate::records::backup::{
 };
 use crate::release::is_older;
 
-/// A folder in `sets/` whose name is a valid backup ID.
+/// A directory in `sets/` whose name is a valid backup ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownBackup {
-    /// The backup ID, which is also the folder name.
+    /// The backup ID, which is also the directory name.
     pub id: BackupId,
-    /// The state derived from the records in the folder.
+    /// The state derived from the records in the backup's directory.
     pub state: BackupState,
     /// Whether a pin protects the backup from deletion.
     pub pinned: bool,
-    /// Whether the folder has a valid tombstone, which marks the backup as being deleted.
+    /// Whether the backup has a valid tombstone, which marks it as being deleted.
     pub tombstoned: bool,
     /// Whether a restore is reading the backup.
     pub restoring: bool,
 }
 
-/// The state of a backup, derived from the records in its folder.
+/// The state of a backup, derived from the records in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupState {
     /// The backup is finished: it has a manifest.
     Made(BackupContents),
-    /// The folder has a plan or a tombstone of this cluster, but no manifest.
+    /// The backup has a plan or a tombstone written by this cluster, but no manifest.
     Unfinished {
         /// Whether the backup is still running.
         under_way: bool,
         /// How long this task has seen the backup unfinished, by its own clock.
         age: Duration,
     },
-    /// The backup's folder is empty.
+    /// The backup's directory is empty.
     Bare,
-    /// The folder belongs to another cluster, has no plan, or has an invalid record. Holds the reason.
+    /// The directory belongs to another cluster, has no backup plan, or has an invalid record. Holds the reason.
     Foreign(String),
-    /// The folder could not be read. Holds the error message.
+    /// The backup's directory could not be read. Holds the error message.
     Unread(String),
 }
 

@@ -1,4 +1,4 @@
-//! Derives the state of a backup from the records in its folder in `sets/`.
+//! Derives the state of a backup from the records in its directory under `sets/`.
 //!
 //! An invalid record marks the backup as foreign, and an unreadable record marks it as unreadable. In both cases the
 //! backup is neither restored nor deleted.
@@ -25,10 +25,10 @@ pub enum RecordRead<R> {
     Unread(String),
 }
 
-/// The records read from one backup folder.
+/// The records read from one backup's directory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackupFolder {
-    /// The backup ID, which is also the folder name.
+    /// The backup ID, which is also the directory name.
     pub id: BackupId,
     /// The result of reading `plan.json`.
     pub plan: RecordRead<BackupPlan>,
@@ -36,12 +36,12 @@ pub struct BackupFolder {
     pub manifest: RecordRead<BackupManifest>,
     /// The result of reading `tombstone.json`.
     pub tombstone: RecordRead<Tombstone>,
-    /// Whether the folder has a `pin.json`, valid or not, which protects the backup from deletion.
+    /// Whether the directory has a `pin.json`, valid or not, which protects the backup from deletion.
     pub pinned: bool,
     /// The verification records. Invalid ones are skipped, so that a record written by a newer version cannot prevent
     /// an older version from restoring the backup.
     pub verifications: Observed<Vec<VerificationRecord>>,
-    /// Whether the folder is empty. Checked only if it has no plan, manifest or tombstone; otherwise `false`.
+    /// Whether the directory is empty. Checked only if it has no plan, manifest or tombstone; otherwise `false`.
     pub empty: Observed<bool>,
     /// Whether the backup is still running.
     pub under_way: bool,
@@ -84,8 +84,8 @@ fn state(
         (Some(manifest), Observed::Known(verifications)) => Ok(BackupState::Made(
             BackupContents::of(manifest, verifications, running),
         )),
-        // Deletion removes the plan and the tombstone last. A folder with neither was never a backup of this cluster,
-        // or was left by a controller that died before it wrote the plan.
+        // Deletion removes the plan and the tombstone last. A directory with neither was never a backup of this
+        // cluster, or was left by a controller that died before it wrote the plan.
         (None, _) if plan.is_none() && tombstone.is_none() => Ok(match &folder.empty {
             Observed::Known(true) => BackupState::Bare,
             Observed::Known(false) => BackupState::Foreign("it has no plan".to_owned()),

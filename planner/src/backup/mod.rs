@@ -1,8 +1,8 @@
 //! Backup decisions: scheduling, source selection, verification, retention and restore.
 //!
-//! A backup is a folder of write-once files, and its manifest is written last. A folder without a manifest is therefore
-//! not a backup, no matter when a task crashed, and two controllers cannot disagree about it. All decisions are based
-//! on what was read from the store and observed in the cluster. `docs/backups.md` is the user guide, and
+//! A backup is a directory of write-once files, and its manifest is written last. A directory without a manifest is
+//! therefore not a backup, no matter when a task crashed, and two controllers cannot disagree about it. All decisions
+//! are based on what was read from the store and observed in the cluster. `docs/backups.md` is the user guide, and
 //! [`crate::records::backup`] defines the records.
 //!
 //! | module | decides |

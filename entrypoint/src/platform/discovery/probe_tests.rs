@@ -132,7 +132,7 @@ async fn an_unreadable_response_counts_as_alive() {
     assert!(what.len() < 300 && !what.contains('\u{7}'), "{what}");
 }
 
-/// Probes an address that only a record names, and checks that the key is not sent.
+/// Probes an address that is known only from a record in the store, and checks that the API key is not sent.
 async fn record_only(answer: Vec<u8>, qdrant_port: u16) -> Probe {
     let (port, mut requests) = canned(answer).await;
     let prober = prober(port, qdrant_port, closed().await, Some("secret"));

@@ -134,7 +134,7 @@ fn number(folders: &[PathBuf], names: &[&str]) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// Parses the `name number` lines of the file `name` in the first folder that has it.
+/// Parses the `name number` lines of the file `name` in the first directory that contains it.
 fn table(folders: &[PathBuf], name: &str) -> BTreeMap<String, u64> {
     let text = folders
         .iter()

@@ -87,8 +87,8 @@ impl StopBudget {
         }
     }
 
-    /// The time left for the handover, `elapsed` after SIGTERM. A third of the budget, at most [`END`], is reserved for
-    /// Qdrant's exit.
+    /// The time left for handing replicas over to other tasks, `elapsed` after SIGTERM. A third of the budget, at most
+    /// [`END`], is reserved for Qdrant's exit.
     #[must_use]
     pub fn hand_over_left(&self, elapsed: Duration) -> Duration {
         let kill = self.kill_after();

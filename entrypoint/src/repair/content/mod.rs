@@ -75,7 +75,7 @@ impl ContentVerifier {
         }
     }
 
-    /// Creates the leader job for one term.
+    /// Creates the job that runs the comparisons for one term of this task as leader.
     pub(crate) fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
         ShardLoops {
             verifier: Arc::clone(self),

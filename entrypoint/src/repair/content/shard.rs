@@ -79,8 +79,8 @@ async fn scan(reader: &mut Reader) -> Scan {
     Scan { suspects, marks }
 }
 
-/// Takes a majority vote of the replicas on the suspect id ranges, and acts on the verdict. Only the ranges that still
-/// differ remain suspect.
+/// Compares the replicas in the id ranges that may differ, decides by majority vote which are wrong, and acts on the
+/// result. Only the ranges that still differ remain in `scan`.
 async fn resolve(reader: &mut Reader, scan: &mut Scan, replaced: &mut Replaced) -> Verdict {
     let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
     loop {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The ratio of total time to reading time, so reads take 1 %. A busy Qdrant responds more slowly and is therefore read
-/// less often. A larger share raises the p99 latency of searches.
+/// The ratio of total time to reading time: 100 means that reads take 1% of the time. A busy Qdrant responds more
+/// slowly and is therefore read less often. A larger share raises the p99 latency of searches.
 pub(super) const COMPARING: u32 = 100;
 /// The ratio of total time to reading time once points are known to differ. It is lower than [`COMPARING`] because
 /// clients read wrong values until the repair ends.

@@ -83,8 +83,9 @@ impl Incomplete {
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
                 inherit(copies, transfer.from, transfer.to);
             }
-            // Qdrant's own recovery can finish unobserved, so mark Dead replicas in advance. A replica copied from one
-            // that is being rewritten would help outvote the only replica that still has a client's write.
+            // Qdrant may recover a Dead replica before the controller notices, so mark Dead replicas as incomplete in
+            // advance. If one were copied from a replica that is being rewritten, the two could outvote the only
+            // replica that still has a client's write.
             if copies.values().any(|lack| *lack == MissingData::Unclear) {
                 let replicas = view.shard(shard).into_iter().flat_map(|it| &it.replicas);
                 let dead = ReplicaState::parse("Dead");

@@ -224,8 +224,9 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
         Some(Observed::Unknown(_)) => true,
         Some(Observed::Known(collection)) => {
             collection.shards.get(&lost.shard).is_some_and(|entry| {
-                // A recorded loss stays until the next loss is written, and the shard may have been recreated with the
-                // same id. A briefly unreachable peer must not make that shard count as lost again.
+                // The record of lost shards is updated only at the next loss, so it may name a shard that has since
+                // been recreated with the same id. A briefly unreachable peer must not make that shard count as lost
+                // again.
                 let stays = |peer| {
                     view.peers
                         .get(peer)

@@ -133,11 +133,11 @@ pub struct VerificationStatus {
     /// The text of the `verification_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// The verifier's texts for the `backups_need_attention` alarm.
+    /// The messages that backup verification contributes to the `backups_need_attention` alarm.
     #[serde(skip)]
     pub attention: Vec<String>,
-    /// The missing or corrupt restic packs whose effect on every backup has been verified. Pruning is postponed while
-    /// any other pack is suspect.
+    /// The missing or corrupt restic pack files for which the affected backups have been identified. Pruning is
+    /// postponed while any other pack file may be damaged.
     #[serde(skip)]
     pub checked_packs: std::collections::BTreeSet<String>,
 }

@@ -203,7 +203,7 @@ fn folders_lists_only_real_directories_with_valid_names() {
         fs::create_dir(sets.join(format!("more-{n}"))).unwrap();
     }
     assert_eq!(store.folders(&prefix).unwrap().len(), many + 2);
-    // A file in place of the folder is an error, not an empty listing.
+    // A file in place of the directory is an error, not an empty listing.
     let error = store.folders(&Prefix::new("sets/file").unwrap());
     assert!(matches!(error, Err(StoreError::NotADirectory { .. })));
 }

@@ -350,7 +350,7 @@ impl Store for S3Store {
     }
 
     fn prune(&self, _: &Prefix) {
-        // S3 has no folders, only names with slashes.
+        // S3 has no directories, only object names with slashes.
     }
 
     fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {

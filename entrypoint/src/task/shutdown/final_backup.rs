@@ -237,8 +237,8 @@ impl Task {
         recorded.is_ok()
     }
 
-    /// Marks the generation as ended in the local data label, and only then writes the clean-shutdown record: a task
-    /// that finds the record in the store restores immediately.
+    /// Records on the local disk that the generation has ended, and only then writes the clean-shutdown record to the
+    /// store, because a task that finds that record starts a restore immediately.
     async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
         let store = self.store_records.observe(Depth::Generations).await;
         let disk = self.disk.observe()?;

@@ -256,7 +256,7 @@ impl Task {
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
-            // How long Qdrant had been closed to clients at the last probe, when the other tasks reported their values.
+            // Measure up to the last probe, so that this duration is comparable to those that the other tasks reported.
             since: shut.map_or(Duration::ZERO, |at| {
                 self.observer.asked().saturating_duration_since(at)
             }),

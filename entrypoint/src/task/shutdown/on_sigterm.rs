@@ -36,8 +36,8 @@ struct HandOverResult {
 }
 
 impl Task {
-    /// Shuts down gracefully: keeps serving for `linger` during the handover, leaves Raft, signals Qdrant, and kills it
-    /// at the stop margin.
+    /// Shuts down gracefully: keeps serving for `linger` while handing over the replicas, leaves Raft, signals Qdrant,
+    /// and kills it shortly before ECS's stop timeout expires.
     ///
     /// Returns Qdrant's exit code, or 0 if Qdrant was not running or had to be killed after a successful handover.
     pub(crate) async fn stop(&mut self, began: Instant, why: &str) -> i32 {

@@ -87,8 +87,8 @@ pub struct BackupOrder {
     /// Replicas that could not be read for the previous backup.
     pub failed_before: BTreeSet<(ShardRef, PeerId)>,
     /// How long each peer has been closed to clients. Among the Active replicas, the planner prefers the one that
-    /// clients could write to last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
-    /// clients, or if every Active replica is known to have every acknowledged write.
+    /// accepted client writes the longest: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers
+    /// serve clients, or if every Active replica is known to have every acknowledged write.
     pub shut: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous: PreviousSources,
@@ -311,9 +311,9 @@ fn assign_sources(
     chosen
 }
 
-/// Picks one shard whose backup source should change, and the new source peer: the smallest shard whose source uploads
-/// more than twice as many shards as another peer with a replica. Without this rebalancing, the first task would remain
-/// the source forever. Each move narrows the gap, so the moves converge.
+/// Picks one shard whose backup source should change, and its new source. It is the smallest shard whose current source
+/// uploads more than twice as many shards as another peer that has a replica of it. Without this rebalancing, the first
+/// task would remain the source forever. Each move narrows the gap, so the moves converge.
 fn shard_to_rebalance(
     order: &BackupOrder,
     view: &ClusterView,

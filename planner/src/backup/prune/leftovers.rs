@@ -1,5 +1,5 @@
-//! Decides which backup folders may be cleaned of the leftovers of interrupted writes: partial files and empty folders.
-//! No record refers to these, and no listing shows them.
+//! Decides when the leftovers of interrupted writes (partial files and empty directories) may be removed from a
+//! backup's directory. No record refers to these, and no listing shows them.
 
 use core::time::Duration;
 
@@ -8,17 +8,17 @@ use crate::backup::create::resume::FINISH_WITHIN;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
-/// The number of backup intervals in [`settles_after`], before it is capped at one hour.
+/// [`settles_after`] returns this many backup intervals, but at most one hour.
 const SLOTS: u32 = 4;
 
-/// The time after which no late writes to a backup's folder are expected. A file unmodified for this long is abandoned:
-/// a hung writer times out much earlier, and every task has learned by then that the backup has ended.
+/// The time after which no late writes to a backup are expected. A file unmodified for this long is abandoned: a hung
+/// writer times out much earlier, and every task has learned by then that the backup has ended.
 pub fn settles_after(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
     scheduled_times.min(FINISH_WITHIN)
 }
 
-/// Whether the leftovers in this backup's folder may be removed. `since` is how long its state has been unchanged.
+/// Whether the leftovers in this backup's directory may be removed. `since` is how long its state has been unchanged.
 /// `newest` is the newest backup in the store; older backups are no longer being written.
 pub fn may_remove_leftovers(
     backup: &KnownBackup,
@@ -29,7 +29,7 @@ pub fn may_remove_leftovers(
     let ours = match &backup.state {
         BackupState::Made(_) | BackupState::Bare => true,
         BackupState::Unfinished { under_way, .. } => !under_way,
-        // Never clean up a folder that is not known to belong to this cluster.
+        // Never clean up a directory that is not known to belong to this cluster.
         BackupState::Foreign(_) | BackupState::Unread(_) => false,
     };
     let superseded = newest.is_some_and(|newest| backup.id < newest);

@@ -33,11 +33,11 @@ pub enum KeepReason {
     Pinned,
     /// A restore is reading the backup.
     Restoring,
-    /// The folder is empty, so there is nothing to delete.
+    /// The backup's directory is empty, so there is nothing to delete.
     Bare,
-    /// The folder is not a valid backup of this cluster. Holds the reason.
+    /// The directory is not a valid backup of this cluster. Holds the reason.
     Foreign(String),
-    /// The folder could not be read. Holds the error message.
+    /// The backup's directory could not be read. Holds the error message.
     Unread(String),
     /// Manual backups are deleted only by an operator.
     ByHand,
@@ -50,7 +50,7 @@ pub enum KeepReason {
     },
     /// The newest complete backup of this collection in the tier's period that starts at the given time.
     Tier(CollectionName, Tier, Utc),
-    /// The collection failed verification in this backup, which is still kept as long as if it had passed.
+    /// The collection failed verification in this backup. The backup is retained for the same time as if it had passed.
     Suspect(CollectionName, Tier, Utc),
     /// Backups are failing, and this is one of the newest good backups of the collection.
     Failing(CollectionName),
