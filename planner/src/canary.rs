@@ -38,7 +38,7 @@ impl CanaryName {
 /// The state of the cluster just before a canary run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CanaryInput {
-    /// This task's Qdrant is the leader of a verified generation.
+    /// This task's Qdrant is the Raft leader, and its data is confirmed to belong to the current cluster.
     pub leads: bool,
     /// Whether the last Raft write committed; `None` if unknown.
     pub commits: Option<bool>,

@@ -1,4 +1,4 @@
-//! One iteration of a task's reconcile loop: updates the task's memory, then dispatches on the data label's stage.
+//! One iteration of a task's reconcile loop: updates the in-memory state, then dispatches on the role recorded on disk.
 
 use core::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::settings::Settings;
 
 /// Decides one iteration of the reconcile loop.
 ///
-/// `passed` is the time since the previous observation. The data label determines the task's role. It is written
-/// before Qdrant first touches a disk, so Qdrant data without a label is foreign.
+/// `passed` is the time since the previous observation. The task's role comes from the data label, the on-disk record
+/// of the data's generation. It is written before Qdrant first starts, so Qdrant data without a label is foreign.
 pub fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,

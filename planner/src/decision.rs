@@ -84,8 +84,8 @@ pub enum Phase {
 pub enum Action {
     /// Do nothing in this iteration.
     Wait,
-    /// Claim a new, empty cluster: write the data label (stage `Founding`) with a new token, then create the store
-    /// identity and the claim.
+    /// Claim a new, empty cluster: record the claim on disk (stage `Founding`) with a new token, then create the store
+    /// identity and the claim in the store.
     Claim {
         /// The generation number to claim.
         number: u64,
@@ -94,8 +94,7 @@ pub enum Action {
         /// Whether the new cluster starts empty (`Found`) or from the backups (`Restore`).
         mode: ClaimMode,
     },
-    /// Claim a generation for quorum recovery: record the claim in the data label with a new token, then create it in
-    /// the store.
+    /// Claim a generation for quorum recovery: record the claim on disk with a new token, then create it in the store.
     ClaimRecovery {
         /// The generation number to claim.
         number: u64,
@@ -110,7 +109,7 @@ pub enum Action {
         /// The survivors whose data may be stale, because they were stopped while others accepted writes.
         behind: BTreeSet<PeerId>,
     },
-    /// Retry creating the store identity and the claim named in the data label, because the store lacks them.
+    /// Retry writing the store identity and the claim recorded on disk, because they are missing from the store.
     RepeatClaim,
     /// Record the outcome `abandoned` for an open claim.
     Abandon {
@@ -121,7 +120,7 @@ pub enum Action {
     },
     /// Record the outcome `formed` for this task's claim.
     Form,
-    /// Advance the data label to stage `Member` of this formed generation.
+    /// Record on disk that this task is a full member of this generation.
     Settle(ClusterIdentity),
     /// Start Qdrant as the first peer of the generation that this task has claimed.
     StartFounder,
@@ -139,9 +138,9 @@ pub enum Action {
     /// Record on disk that this peer has left the old generation, and start Qdrant with `--reinit` as the only voter
     /// of the claimed one.
     StartReinit,
-    /// Record on disk that Qdrant is stopped for another survivor's claim, then stop it immediately.
+    /// Record on disk that Qdrant is stopped for a quorum recovery led by another task, then stop it immediately.
     StopForClaim(HoldMark),
-    /// Remove a failed quorum recovery claim from the data label. Only valid if the Raft state was not reset.
+    /// Remove a failed quorum recovery claim from the disk. Only valid if the Raft state was not reset.
     Resume,
     /// Mark the disk as rejoining, and start Qdrant with `--reinit` and the member at `via` as its bootstrap peer. This
     /// keeps the data and resets the Raft state.
@@ -154,7 +153,7 @@ pub enum Action {
         uri: String,
     },
     /// Complete a rejoin: drop the local replicas that a member in `settled` also holds, because they may have missed
-    /// writes, then advance the data label to stage `Member`.
+    /// writes, then record on disk that this task is a full member.
     FinishRejoin {
         /// The generation that was rejoined.
         formed: ClusterIdentity,
@@ -163,7 +162,7 @@ pub enum Action {
     },
     /// Write the cluster identity to the cluster metadata and wait for the commit.
     Publish(ClusterIdentity),
-    /// Clear the data label's `restore` flag, because the restore has finished.
+    /// Clear the on-disk `restore` flag, because the restore has finished.
     FinishRestore,
     /// Rewrite the store identity and this generation's claim and outcome in a store that has lost them.
     Recreate(ClusterIdentity),
@@ -171,9 +170,9 @@ pub enum Action {
     Kill,
     /// Make Qdrant replace its view of the cluster with a Raft snapshot from the leader.
     RequestRaftSnapshot,
-    /// Delete Qdrant's files and the data label from the disk.
+    /// Delete Qdrant's files and the record of their generation (the data label) from the disk.
     Discard(DiscardReason),
-    /// Quarantine Qdrant's files and remove the data label.
+    /// Quarantine Qdrant's files and remove the record of their generation (the data label).
     Quarantine(QuarantineReason),
 }
 

@@ -79,8 +79,8 @@ pub fn may_discard(
                 (_, Some(entry)) if entry.claim.token != generation.token => {
                     refuse("the claim belongs to another task")
                 }
-                // Any outcome other than this claim's own `formed` ends the claim: it was abandoned, or a late write
-                // from before the store was wiped took its place.
+                // Any outcome other than this claim's own `formed` ends the claim. Either it was abandoned, or a
+                // delayed write, sent before the store was wiped, recorded another claim's outcome.
                 (_, Some(entry))
                     if entry.outcome.is_some() && entry.formed(generation.number).is_none() =>
                 {
@@ -341,7 +341,7 @@ pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -
     disk.joined && (by_term || by_voters)
 }
 
-/// Checks that this task's quorum recovery claim may be removed from the data label, so that the peer runs in its old
+/// Checks that this task's quorum recovery claim may be removed from its disk, so that the peer runs in its old
 /// generation again.
 pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
@@ -363,8 +363,8 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     }
 }
 
-/// Checks that a Qdrant stopped for another survivor's claim may restart. It may only if that claim can never be
-/// formed, because writes accepted here would be missing from the new generation.
+/// Checks that Qdrant may restart after being stopped for another task's quorum recovery claim. That claim must have
+/// failed permanently, because writes accepted here would be missing from the new generation.
 pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(held) = &label.held else {
         return Ok(());

@@ -40,7 +40,7 @@ impl Observation {
 /// This task's own disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Disk {
-    /// The data label; `None` if no generation has used this disk.
+    /// The record of which generation the data belongs to; `None` if no generation has used this disk.
     pub label: Option<DataLabel>,
     /// Whether the Raft term on disk is above 0, which shows that Qdrant has been a member (docs/qdrant.md).
     pub joined: bool,
@@ -212,7 +212,7 @@ pub enum Probe {
         report: Box<NodeReport>,
         /// The cluster identity in the probed task's cluster metadata. Read only if the task reports being a member.
         cluster_identity: Option<ClusterIdentity>,
-        /// The controller's orders in the probed task's cluster metadata; `None` if not requested or not readable.
+        /// The permission and drain order in the probed task's cluster metadata; `None` if they were not read.
         orders: Option<ControllerOrders>,
     },
     /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
@@ -265,9 +265,9 @@ pub struct Qdrant {
     pub commits: Option<bool>,
     /// The local Qdrant's Raft commit index.
     pub commit: u64,
-    /// The controller's orders, from the local Qdrant's cluster metadata.
+    /// The controller's current permission and drain order, from the local Qdrant's cluster metadata.
     pub orders: Observed<ControllerOrders>,
     /// Whether the cluster metadata records that the restore into this generation has finished. Read only while the
-    /// data label's `restore` flag is set.
+    /// on-disk `restore` flag is set.
     pub restored: Observed<bool>,
 }

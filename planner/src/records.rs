@@ -88,8 +88,8 @@ pub struct Claim {
     /// Quorum recovery only: the Raft peers that were unreachable.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub missing: BTreeSet<PeerId>,
-    /// Quorum recovery only: the survivors that have been stopped since an earlier claim reset their Raft state. Other
-    /// replicas of their shards are more recent.
+    /// Quorum recovery only: the surviving peers that have stayed stopped since an earlier attempt reset their Raft
+    /// state. Other replicas of their shards are more recent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
 }

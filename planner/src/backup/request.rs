@@ -53,7 +53,7 @@ pub struct RequestInput {
 /// A summary of all backups in the store, in any state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredBackups {
-    /// The latest backup ID in use, including those of foreign folders.
+    /// The latest backup ID in use, including the IDs of invalid backups and those of other clusters.
     pub latest: Option<BackupId>,
     /// The backup created for each request, by request token.
     pub asked: BTreeMap<Token, BackupId>,

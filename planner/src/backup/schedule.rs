@@ -116,7 +116,7 @@ pub struct ScheduledBackups {
     pub given_up: BTreeSet<BackupId>,
 }
 
-/// Why backups are on hold. Scheduled times that pass during a hold do not count as missed.
+/// Why backups are on hold. Scheduled backups that are skipped for one of these reasons do not count as missed.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum HoldReason {
     /// The cluster has no collections. An empty cluster is never backed up, because it may have just lost all its data.

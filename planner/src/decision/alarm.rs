@@ -10,7 +10,7 @@ use core::time::Duration;
 /// A problem that needs an operator's attention. Its message states what is wrong, where, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alarm {
-    /// The disk holds Qdrant data but no data label.
+    /// The disk holds Qdrant data but no record of its generation (the data label).
     ForeignData,
     /// The store belongs to another service, stack or cluster.
     ForeignStore(String),
@@ -53,12 +53,12 @@ pub enum Alarm {
         lost: GenerationId,
         /// The tasks that carry their data into the new generation.
         survivors: Vec<TaskId>,
-        /// The number of dead peers, or 0 on a survivor that joins another task's claim and has not counted them.
+        /// The number of dead peers, or 0 if another task leads the recovery and this one has not counted them.
         missing: usize,
     },
     /// This peer reset its Raft state for a generation that was never formed, and cannot return to its old one.
     QuorumRecoveryFails(String),
-    /// Qdrant is stopped for another survivor's claim, whose outcome is unknown.
+    /// Qdrant is stopped for a quorum recovery led by another task, and the outcome is unknown.
     StoppedForClaim {
         /// The claimant.
         task: TaskId,

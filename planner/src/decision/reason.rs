@@ -61,7 +61,7 @@ pub enum Reason {
     NobodyLeads,
     /// The controller admits new tasks one at a time, and has not admitted this one yet.
     NotAdmitted(Option<Grant>),
-    /// The controller's orders could not be read, so this task cannot tell whether it may join.
+    /// The controller's permission record could not be read, so this task cannot tell whether it may join.
     OrdersUnknown,
     /// Qdrant has joined Raft but is not a voter yet.
     Learner,
@@ -69,7 +69,7 @@ pub enum Reason {
     InCluster,
     /// The cluster identity must be written to the cluster metadata.
     Publish,
-    /// The restore into this generation has finished, so the data label can stop tracking it.
+    /// The restore into this generation has finished, so the on-disk `restore` flag can be cleared.
     RestoreFinished,
     /// The claimant's Qdrant has elected itself, so the claim can be marked as formed.
     LeadsItself,

@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimOutcome, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides the next action of a task that has claimed a new cluster (data label stage `Founding`).
+/// Decides the next action of a task that has claimed the bootstrap of a new cluster (stage `Founding`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -34,7 +34,7 @@ fn rules(
 ) -> Decision {
     let store = match &seen.store {
         Observed::Known(store) => store,
-        // Forming needs the store. Waiting is safe, because a generation that is not formed serves no clients.
+        // The generation cannot be formed without the store. Waiting is safe: it serves no clients until then.
         Observed::Unknown(why) => {
             return Decision::wait(Phase::Founding, Reason::StoreUnknown(why.clone()));
         }
@@ -56,7 +56,7 @@ fn rules(
                 let action = Action::Settle(formed.clone());
                 return Decision::act(Phase::Founding, action, Reason::FormedReadBack);
             }
-            // Any other outcome ends the claim, including a late one written before the store was wiped.
+            // Any other outcome ends the claim, including a delayed write that was sent before the store was wiped.
             Some(_) => {
                 return discard_claim(
                     seen,
@@ -118,7 +118,7 @@ fn rules(
         ),
         Err(ClaimRefusal::NotYet(reason, alarm)) => {
             let mut decision = match (ours.is_some(), &seen.child) {
-                // Starting Qdrant before the generation may be formed is harmless and saves time.
+                // Start Qdrant while the preconditions are still pending: it is harmless and saves time.
                 (true, Child::Stopped) => {
                     Decision::act(Phase::Founding, Action::StartFounder, reason)
                 }
@@ -166,7 +166,7 @@ fn held_too_long(
     }
     let (limit, what) = match allowed {
         true => (settings.loss_timeout, "Qdrant did not become leader"),
-        // The loss timeout of the previous cluster may have to run once more.
+        // Allow extra time, because the timeout that declares the previous cluster lost may have restarted.
         false => (
             settings.loss_timeout * 2,
             "the conditions for forming the generation were not met",

@@ -17,9 +17,9 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a task that restarts on a disk whose generation has shut down cleanly. Another task may restore the
-/// final backup at any moment, so this data must never run in the old generation. It continues as the next generation
-/// if this task claims that first.
+/// Decides the next action of a task that restarts on a disk whose generation has shut down cleanly. Another task may
+/// restore the final backup at any moment, so this data must never run in the old generation. It is carried into the
+/// next generation if this task is the first to claim it.
 pub(crate) fn restart_after_clean_shutdown(
     settings: &Settings,
     memory: &TaskMemory,

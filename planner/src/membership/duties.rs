@@ -122,8 +122,8 @@ pub(crate) fn is_recorded(store: &crate::observation::Store, label: &DataLabel) 
         .is_some_and(|formed| formed.generation == label.generation)
 }
 
-/// Whether another claim, or another outcome, occupies this generation's number in the store. The generation's own
-/// claim without an outcome does not count: its records are partly recreated, and are then completed.
+/// Whether another claim or any outcome is stored under this generation's number. The generation's own claim without an
+/// outcome does not count: it means that its records are only partly recreated.
 pub(crate) fn place_taken(store: &crate::observation::Store, label: &DataLabel) -> bool {
     store
         .generations

@@ -26,7 +26,7 @@ pub(crate) fn yields(
         && match state {
             NodeState::Empty | NodeState::Claiming => true,
             NodeState::Joining => formed.is_some() && task_generation == formed,
-            // If the store was wiped, the stuck task's generation no longer has a record.
+            // A wiped store has no record of any generation, so a task that cannot commit has none to match.
             NodeState::Stuck => formed.is_none() || task_generation == formed,
             NodeState::Member | NodeState::HoldsData => false,
         }

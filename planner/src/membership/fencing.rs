@@ -24,7 +24,7 @@ pub(crate) fn superseded(
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.claim == formed.generation)
     };
-    // This task was due to rejoin `formed`, and has claimed its successor for the other waiting survivors.
+    // This task was waiting to rejoin `formed`, but has since claimed a quorum recovery from that generation.
     let claims_upon = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.previous == formed.generation)

@@ -42,10 +42,10 @@ pub struct Inspection {
 /// What this task remembers about the health of its Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthMemory {
-    /// How long Qdrant may apply no pending Raft entry before that is a fault. The other delays are derived from it.
+    /// How long Qdrant may fail to apply pending Raft entries before that is a fault. Other delays are derived from it.
     timeout: Duration,
     process: ProcessHealth,
-    /// Restarts since Qdrant was last healthy for a loss timeout.
+    /// The number of restarts since Qdrant last stayed healthy for a full loss timeout.
     restarts: u32,
     /// How many of `restarts` happened because Qdrant had stopped applying Raft entries.
     stalled_restarts: u32,
@@ -60,7 +60,7 @@ struct ProcessHealth {
     lasted: Duration,
     applied: u64,
     stalled: Duration,
-    /// How much longer the node's replica states count as differing from the majority's if no new comparison succeeds.
+    /// The time until a detected mismatch with the majority's replica states expires, unless it is seen again.
     outvoted: Duration,
     /// The time until the next Raft snapshot may be requested.
     next_request: Duration,

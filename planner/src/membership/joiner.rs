@@ -17,7 +17,7 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides the next action of a task that is joining a generation (data label stage `Joining`).
+/// Decides the next action of a task that is joining a generation (stage `Joining`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -164,7 +164,7 @@ fn discard_if_lost(
     Some(leave(seen, next.reason).state(NodeState::Stuck))
 }
 
-/// Decides when Qdrant is stopped and no confirmed member of this generation is reachable.
+/// Decides the next action while Qdrant is stopped and no confirmed member of this generation is reachable.
 fn without_members(
     settings: &Settings,
     memory: &mut TaskMemory,

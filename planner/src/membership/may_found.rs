@@ -168,7 +168,7 @@ pub(crate) fn may_found(
                     alarm: None,
                 });
             }
-            // The clean-shutdown record only skips the loss timeout if its backup is restored.
+            // A clean shutdown only waives the loss timeout if its final backup is going to be restored.
             if !memory.silence.complete(settings) && mode != ClaimMode::Restore {
                 return Err(ClaimRefusal::not_yet(Reason::NobodyAnswers {
                     generation: lost.clone(),

@@ -16,7 +16,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides the next action of a cluster member (data label stage `Member`).
+/// Decides the next action of a cluster member (stage `Member`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -54,8 +54,8 @@ pub(crate) fn decide(
     decision
 }
 
-/// Lets a peer whose Qdrant cannot run report that it has stopped for a quorum recovery claim. It may still be a
-/// survivor, and the claimant waits for that report.
+/// Lets a peer whose Qdrant cannot run report that it has stopped for a quorum recovery. Its data may still be needed,
+/// and the task that leads the recovery waits for that report.
 fn broken_peer_stops_for_claim(
     settings: &Settings,
     memory: &TaskMemory,

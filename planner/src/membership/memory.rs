@@ -52,9 +52,9 @@ pub struct TaskMemory {
     pub listed: bool,
     /// Set while this peer may have been removed without its knowledge. Qdrant is suspended until that is resolved.
     pub doubt: Option<MembershipDoubt>,
-    /// How long some address has had an inconclusive probe result.
+    /// How long probes of at least one address have been inconclusive.
     pub unreadable: Duration,
-    /// Whether the local data was confirmed to be the cluster's since this process started or was last paused.
+    /// Whether the local data was confirmed to belong to the cluster since this process started or was last paused.
     pub verified: bool,
     /// Whether the data is being quarantined because the cluster does not need it.
     pub(crate) gave_up_data: bool,
@@ -70,11 +70,11 @@ pub struct TaskMemory {
     pub leaderless: Duration,
     /// The number of join attempts, used to rotate through the peers.
     pub joins: u8,
-    /// How long all survivors that rank above this task have reported that they cannot start quorum recovery.
+    /// How long all higher-priority peers have reported that they cannot start quorum recovery.
     pub deferred: Duration,
     /// The members whose replicas may replace the local ones after a rejoin, and how long that set has been stable.
     pub settled: Option<(BTreeSet<PeerId>, Duration)>,
-    /// How long this task has waited for another survivor to rejoin first.
+    /// How long this task has waited for another peer to rejoin first after a quorum recovery.
     pub queued: Duration,
 }
 
@@ -87,14 +87,14 @@ pub struct ElapsedTime {
     pub asleep: Duration,
 }
 
-/// Why the peer of this disk must not run again in this process.
+/// Why this process must not start Qdrant on the current data again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MustNotRun {
     /// The peer was removed from the cluster.
     Removed(String),
     /// Qdrant's consensus cannot run, or its view of the replica states cannot be corrected.
     Stopped(String),
-    /// Qdrant reports a different generation than the data label on its disk.
+    /// Qdrant reports a different generation than the one recorded on its disk.
     Broken(String),
 }
 
@@ -143,7 +143,7 @@ impl TaskMemory {
         self.claim.observe(settings, step, &seen.store);
         let total = SilenceEvidence::of_total_loss(settings, seen);
         self.silence.observe(settings, step, total);
-        // The missing peers' timer runs in parallel with `no_commit`, so that the two timeouts do not add up.
+        // Time the missing peers concurrently with `no_commit`, so that the two timeouts do not add up.
         match missing_peers::is_quorum_in_doubt(settings, self.no_commit, seen) {
             true => {
                 let watched = missing_peers::silence_of_missing(settings, seen);

@@ -13,7 +13,7 @@ use crate::observed::Observed;
 use crate::records::{ClusterIdentity, Grant, GrantKind, NodeState};
 use crate::settings::{ELECTION, Settings};
 
-/// Decides the next action of an empty task, whose disk has no data label.
+/// Decides the next action of an empty task, whose disk does not belong to any generation yet.
 pub(crate) fn decide(settings: &Settings, memory: &mut TaskMemory, seen: &Observation) -> Decision {
     match join_target(settings, seen, None) {
         JoinTarget::Conflict(alarm) => {

@@ -1,6 +1,6 @@
 //! Detects that this peer has been removed from the cluster, and stops its Qdrant (R9).
 //!
-//! The verdict is remembered because killing Qdrant removes the evidence: a stopped Qdrant reports nothing, and a
+//! The result is remembered because killing Qdrant removes the evidence: a stopped Qdrant reports nothing, and a
 //! two-node cluster has only one other witness. Otherwise Qdrant would be started and killed in an endless loop.
 
 use core::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) fn stop_removed_peer(
     if memory.verdict.is_none() {
         memory.verdict = majority_does_not_list_us(settings, memory, seen, label);
     }
-    // A running Qdrant rewrites a damaged Raft state. If started with one, it fails or bootstraps its own cluster.
+    // A running Qdrant overwrites a corrupt Raft state, but a starting one fails or bootstraps its own cluster.
     if memory.verdict.is_none() && !matches!(seen.child, Child::Running(_)) {
         memory.verdict = seen.disk.raft_damage.clone().map(MustNotRun::Stopped);
     }

@@ -9,8 +9,8 @@ use crate::observation::{Child, Observation, Probe};
 use crate::records::{DataLabel, Grant, NodeState};
 use crate::settings::Settings;
 
-/// Quarantines the data if the controller permits it. If not, follows `otherwise`, requests the permission and raises
-/// an alarm.
+/// Quarantines the data if the controller permits it. If not, returns the decision `otherwise` with a request for
+/// permission and an alarm added.
 pub(crate) fn quarantine_or_ask(
     settings: &Settings,
     seen: &Observation,

@@ -69,7 +69,7 @@ impl HeartbeatWatch {
 /// Fresh observations of a task that is about to be stopped or to have its record removed.
 #[derive(Clone, Copy, Debug)]
 pub struct RemovalEvidence<'a> {
-    /// The task's heartbeat record, as it was while its age was measured.
+    /// The task's heartbeat record that was observed to stay unchanged.
     pub record: &'a MemberRecord,
     /// How long the record has been unchanged.
     pub still: Duration,

@@ -43,8 +43,8 @@ pub(crate) fn must_suspend(
         true => count(doubt.listed, step, settings.heartbeat),
         false => Duration::ZERO,
     };
-    // If no majority is reachable, the doubt cannot be resolved. That indicates a quorum loss, and quorum recovery
-    // needs the survivors running (R8).
+    // Without a reachable majority, the peer cannot confirm its membership. That indicates a quorum loss, and quorum
+    // recovery needs the surviving peers running (R8).
     let unresolvable = listings.without.is_empty() && doubt.lasted >= settings.loss_timeout;
     if doubt.listed >= settings.heartbeat || unresolvable {
         memory.doubt = None;

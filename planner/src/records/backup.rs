@@ -27,8 +27,8 @@ use crate::time::Utc;
 
 /// The default format of backup records.
 pub const FORMAT: u32 = 1;
-/// The format of plans, parts and manifests whose shards are stored in the restic repository instead of as files in
-/// the backup's folder. It is the newest format that this version reads.
+/// The format of plans, parts and manifests whose shards are stored in the restic repository instead of as files in the
+/// backup's directory. It is the newest format that this version reads.
 pub const REPOSITORY_FORMAT: u32 = 2;
 
 /// Why a backup was made.
@@ -112,7 +112,7 @@ pub struct BackupPlan {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedCollection {
-    /// The number of the collection's folder in the backup.
+    /// The number of the collection's directory in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub name: CollectionName,
@@ -188,7 +188,7 @@ pub struct PartRecord {
     pub backup: BackupId,
     /// The generation in which the snapshot was taken.
     pub generation: GenerationId,
-    /// The number of the collection's folder in the backup.
+    /// The number of the collection's directory in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub collection: CollectionName,
@@ -301,7 +301,7 @@ impl BackupManifest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectionEntry {
-    /// The number of the collection's folder in the backup.
+    /// The number of the collection's directory in the backup.
     pub index: CollectionIndex,
     /// The collection's name.
     pub name: CollectionName,
@@ -321,7 +321,7 @@ pub struct CollectionEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FileEntry {
-    /// The path relative to the backup's folder.
+    /// The path relative to the backup's directory.
     pub path: String,
     /// The snapshot's size in bytes.
     pub bytes: u64,
@@ -429,7 +429,7 @@ pub struct VerificationRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CheckedFile {
-    /// The number of the collection's folder in the backup.
+    /// The number of the collection's directory in the backup.
     pub index: CollectionIndex,
     /// The shard that the snapshot holds.
     pub shard: ShardId,

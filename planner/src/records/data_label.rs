@@ -46,11 +46,11 @@ pub struct DataLabel {
     /// Set while data from the previous generation is being carried into this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<RejoinMark>,
-    /// Set while Qdrant is stopped for another survivor's claim. Written before the stop, so that a restarted
-    /// entrypoint knows about it without reading the store.
+    /// Set while Qdrant is stopped for another task's quorum recovery claim. Written before the stop, so that a
+    /// restarted entrypoint knows about it without reading the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<HoldMark>,
-    /// The survivors whose data may have been stale when this generation started.
+    /// The peers that survived the quorum loss but whose data may have been stale when this generation started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
     /// The generation started with a restore, or inherited one, and this task must not serve until it finishes
@@ -65,7 +65,7 @@ pub struct DataLabel {
     pub ended: Option<BackupId>,
 }
 
-/// Records that a survivor's Qdrant is stopped for another survivor's claim.
+/// Records on disk that this task's Qdrant is stopped for a quorum recovery led by another task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HoldMark {
     /// The task that made the quorum recovery claim.
@@ -96,7 +96,7 @@ pub struct ClaimMark {
     pub behind: BTreeSet<PeerId>,
 }
 
-/// Records that a survivor is rejoining the new generation. Written before Qdrant is started.
+/// Records that this peer is rejoining the new generation after a quorum recovery. Written before Qdrant is started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RejoinMark {
     /// The old generation's voters that are not in the new one. While the Raft state lists any of them, it is still the
@@ -107,7 +107,7 @@ pub struct RejoinMark {
 }
 
 impl DataLabel {
-    /// The data label of a disk that belongs to this generation.
+    /// Creates the label for a disk that belongs to this generation.
     pub fn of(formed: &ClusterIdentity, stage: Stage) -> Self {
         Self {
             format: FORMAT,
@@ -126,7 +126,7 @@ impl DataLabel {
         }
     }
 
-    /// The data label of a claimant that starts with an empty disk, to restore or to bootstrap an empty cluster.
+    /// Creates the label for an empty disk whose task is about to bootstrap or restore a cluster.
     pub fn founding(
         store_id: StoreId,
         generation: GenerationId,

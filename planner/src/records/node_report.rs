@@ -99,7 +99,7 @@ pub struct NodeDetails {
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lingers: Option<bool>,
-    /// Set by the leader: the task with a hung Qdrant that may report unready, because replacing it loses no data.
+    /// Set by the leader: a task whose Qdrant is hung and that may report unready, because replacing it loses no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unready: Option<TaskId>,
     /// For how many milliseconds the task's Qdrant has been closed to clients. It will acknowledge no further writes.
@@ -180,7 +180,7 @@ pub struct RecoveryStatus {
     /// Why Qdrant cannot run with the data on this disk. Setting it requests permission to quarantine the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_run: Option<String>,
-    /// A local reason why this task could not make the quorum recovery claim, so that another survivor may go first.
+    /// A local reason why this task cannot start quorum recovery, so that another surviving peer may go first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_claim: Option<String>,
     /// The task reset its Raft state for a claim that failed. It can no longer vote in its generation, and its data has

@@ -1,4 +1,4 @@
-//! The controller's permissions and orders, stored as one record in Qdrant's cluster metadata.
+//! The controller's permissions and drain orders for tasks, stored as one record in Qdrant's cluster metadata.
 //!
 //! The cluster metadata has no compare-and-set, so a controller that is just losing leadership can overwrite its
 //! successor's record. That only costs one iteration, because no permission destroys anything by itself.
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{PeerId, TaskId};
 
-/// The controller's current orders. They are stored in the cluster metadata, so a controller without a quorum cannot
-/// issue them. A task acts on an order only while it can still read it.
+/// The controller's current instructions to tasks. They are stored in the cluster metadata, so a controller without a
+/// quorum cannot issue them. A task follows an instruction only while it can still read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ControllerOrders {
     /// Format of this record.
@@ -22,16 +22,16 @@ pub struct ControllerOrders {
     pub leaving: Option<DrainOrder>,
 }
 
-/// A permission for one task.
+/// The controller's permission for one task to join the cluster, become ready, or quarantine its data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// What the task may do.
+    /// What the controller permits the task to do.
     pub kind: GrantKind,
     /// The task that holds the permission.
     pub task: TaskId,
 }
 
-/// What a task may do.
+/// What the controller permits a task to do.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -43,7 +43,7 @@ pub enum GrantKind {
     /// Report ready to the load balancer.
     #[display("serve")]
     Serve,
-    /// Quarantine its data and start over empty, because Qdrant cannot run with that data.
+    /// Quarantine the local data and start over empty, because Qdrant cannot run with that data.
     #[serde(rename = "set_aside")]
     #[display("quarantine its data")]
     Quarantine,

@@ -92,9 +92,9 @@ pub enum RepairAction {
         /// The target peer.
         to: PeerId,
     },
-    /// Records a permission for a task in the cluster metadata.
+    /// Grants a task permission to join, serve or quarantine its data, by recording it in the cluster metadata.
     Grant(Grant),
-    /// Clears a permission from the cluster metadata.
+    /// Revokes a task's permission by clearing it from the cluster metadata.
     Withdraw(Grant),
     /// Records in the cluster metadata that a task's replicas must move to other tasks.
     Drain(DrainOrder),
@@ -199,7 +199,7 @@ pub enum Purpose {
     HoldsAgain,
     /// ECS has not stopped the drained task in this long.
     NotEnded(Duration),
-    /// The task has used its permission.
+    /// The task has used its permission to join, serve or quarantine its data.
     Used,
     /// The permission no longer applies to the task.
     OutOfPlace,
@@ -233,7 +233,7 @@ impl RepairAction {
         )
     }
 
-    /// Whether the action only writes an order to the cluster metadata, without changing a replica or a peer.
+    /// Whether the action only updates a permission or a drain order, without changing a replica or a peer.
     pub fn is_order(&self) -> bool {
         matches!(
             self,

@@ -30,11 +30,12 @@ pub struct ClusterView {
     pub collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
     /// Shards that are recorded as lost.
     pub losses: BTreeSet<ShardRef>,
-    /// The ECS service and the controller's orders.
+    /// The state of the ECS service, and the controller's current permission and drain order.
     pub service: ServiceView,
 }
 
-/// Everything beyond Qdrant's own state: the ECS deployment, the controller's orders, and tasks that have not joined.
+/// Everything beyond Qdrant's own state: the ECS deployment, the current permission and drain order, and tasks that
+/// have not joined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceView {
     /// The target task definition as `family:revision`, if known.
@@ -48,16 +49,16 @@ pub struct ServiceView {
     pub at_capacity: bool,
     /// Whether the cluster has reached its initial size. Until then, tasks join without waiting for permission.
     pub complete: bool,
-    /// The controller's current orders.
+    /// The permission and the drain order that the controller has currently issued.
     pub orders: ControllerOrders,
-    /// The error if the orders cannot be read. No order is then written or cleared.
+    /// The error if `orders` could not be read. No permission or drain order is then written or cleared.
     pub orders_unread: Option<String>,
     /// Reachable tasks that are not Raft members.
     pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
     /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
     /// rejoined yet.
     pub survivors: BTreeSet<PeerId>,
-    /// Peers that are not Raft members but still have replicas listed, and for how long by the local clock.
+    /// Peers that are not in Raft but on which Qdrant still lists replicas, and for how long by the local clock.
     pub unlisted: BTreeMap<PeerId, Duration>,
     /// Shards known to be small enough for a peer to transfer several at once.
     pub small: BTreeMap<CollectionName, BTreeSet<ShardId>>,

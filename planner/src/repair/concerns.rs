@@ -130,7 +130,7 @@ impl Concerns {
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
         // Pause the timers of stuck repairs while the controller is paused, or while they are queued behind a transfer
-        // that is progressing or reports no progress data. A transfer's own timer stops only for a paused controller.
+        // that is not known to be stalled. A transfer's own timer only stops while the controller is paused.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.grace_period);
@@ -151,7 +151,7 @@ impl Concerns {
             }
             self.all.entry(concern).or_default().unseen = Duration::ZERO;
         }
-        // Keep a problem through short gaps: the plan lists no wait while an action is attempted or a reply is late.
+        // Keep a problem through short gaps: the plan omits it while an action is attempted or a reply is late.
         self.all
             .retain(|_, timer| timer.unseen < settings.sight_timeout);
     }
@@ -175,7 +175,7 @@ impl Concerns {
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
                 timer.age >= settings.lost_copy_timeout.saturating_mul(4)
             }
-            // Every wait that is limited by `lost_copy_timeout` has ended after twice that time.
+            // Use twice `lost_copy_timeout`, by which time any legitimate wait has ended.
             Concern::Stuck(_) => timer.age >= settings.lost_copy_timeout.saturating_mul(2),
         };
         let all = self.all.iter().filter(is_due);
@@ -195,7 +195,7 @@ fn concerns(plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     lost.chain(unavailable).chain(stuck.map(Concern::Stuck))
 }
 
-/// A candidate problem for every transfer in progress, whether or not a repair is waiting for it.
+/// Treats every transfer in progress as potentially stuck, whether or not a repair is waiting for it.
 fn transfers(view: &ClusterView) -> impl Iterator<Item = Concern> {
     view.transfers().map(|(name, transfer)| {
         Concern::Stuck(ConcernSubject::Transfer {
@@ -209,8 +209,8 @@ fn transfers(view: &ClusterView) -> impl Iterator<Item = Concern> {
     })
 }
 
-/// Finds dead peers with last replicas whose address a new task has taken. Qdrant rejects a new peer at the address of
-/// an existing peer that still has replicas.
+/// Finds dead peers that hold a shard's last replica and whose address a new task has taken. Qdrant rejects a new peer
+/// at the address of an existing peer that still has replicas.
 fn occupied(view: &ClusterView, plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     let taken = |peer: PeerId| match view.liveness(peer) {
         Some(Liveness::Dead { witnesses, .. }) => witnesses.contains(&DeathWitness::AddressTaken),
@@ -234,7 +234,7 @@ fn is_of_deployments(concern: &Concern) -> bool {
     )
 }
 
-/// The shard, peer or other subject that this wait blocks; `None` if the wait is bounded or intentional.
+/// The shard, peer or other subject whose repair is blocked; `None` if the wait is bounded or intentional.
 fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
     match waiting {
         Waiting::Unseen { action, .. }

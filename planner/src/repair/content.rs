@@ -109,7 +109,7 @@ pub fn vote(values: &Values, marks: &IncompleteReplicas) -> Option<Majority> {
     options.find(|option| option.outvoted.len() * 2 < values.len())
 }
 
-/// Whether, according to the clock ticks, every replica has `now` received each write that any had received `before`.
+/// Whether the clock ticks in `now` show that every replica has received all writes that any replica had in `before`.
 pub fn caught_up(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> bool {
     let mut received = before.values().flatten();
     before.keys().eq(now.keys())
@@ -183,7 +183,7 @@ impl<Id: Ord> Candidates<Id> {
         });
     }
 
-    /// Classifies the points as differing or changing; `None` if an unchanged point may still await a pending write.
+    /// Classifies the points as differing or changing; `None` if a pending write may still explain a difference.
     pub fn finish(self) -> Option<Confirmed<Id>> {
         let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());
         for (id, point) in self.points {
@@ -297,7 +297,7 @@ impl Tally {
         !self.outvoted.is_empty() || self.undecided.count > 0
     }
 
-    /// Decides the repair. `replaced` holds the earlier [`Verdict::Replace`]s since the shard was last equal.
+    /// Decides the repair. `replaced` lists the replicas already replaced since all replicas were last identical.
     pub fn verdict(&self, replaced: &Replaced) -> Verdict {
         if !self.differs() {
             return if self.changing == 0 && !self.outdated {
@@ -322,7 +322,7 @@ impl Tally {
             let first = self.outvoted.iter().min_by_key(order);
             return first.map_or(Verdict::Alarm, |(peer, _)| Verdict::Rewrite(*peer));
         }
-        // A transfer that left the same points different would do so again, endlessly.
+        // If an earlier transfer did not fix these same points, another would not either, so do not loop.
         let futile = |(peer, points): (&PeerId, &Points)| {
             replaced.get(peer) == Some(&points.checksum)
                 && self.marks.get(peer) != Some(&MissingData::Points)
@@ -338,7 +338,7 @@ impl Tally {
         )
     }
 
-    /// Which replicas to mark as incomplete, or as verified, in the cluster metadata to carry out `verdict`.
+    /// The replicas to mark as incomplete or verified in the cluster metadata, given the comparison result `verdict`.
     pub fn marks(&self, verdict: &Verdict) -> ComparedReplicas {
         let replicas = self.replicas.iter().copied();
         match verdict {

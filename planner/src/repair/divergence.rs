@@ -122,7 +122,7 @@ impl Divergence {
         self.shards.retain(|shard, _| exists(shard));
     }
 
-    /// The shards whose divergence state is `verdict`, each with the replicas that are behind.
+    /// The shards that are in the given divergence state, each with the replicas that are behind.
     pub fn of(&self, verdict: DivergenceState) -> impl Iterator<Item = (&ShardRef, &Difference)> {
         let of = move |(_, state): &(&ShardRef, &ShardState)| state.verdict == verdict;
         let all = self.shards.iter().filter(of);

@@ -28,7 +28,7 @@ pub fn begun(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairActio
                 extra.entry(shard.clone()).or_default().replicas += 1;
             }
         }
-        // Whichever replica is dropped, one that the controller created takes its place.
+        // Dropping any replica of the shard reduces its surplus by one, whoever created that replica.
         RepairAction::DropReplica { shard, .. } => {
             if let Some(extra) = extra.get_mut(shard) {
                 extra.replicas = extra.replicas.saturating_sub(1);

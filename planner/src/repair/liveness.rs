@@ -1,4 +1,5 @@
-//! Whether a peer is alive, hung, unsure or dead. The controller never removes a replica from an unsure peer.
+//! Whether a peer is alive, hung, dead, or unreachable but not confirmed dead (*unsure*). The controller never removes
+//! a replica from an unsure peer.
 //!
 //! A peer is dead once it has been unreachable for `ENTRYPOINT_DEAD_TIMEOUT` and a second signal confirms it.
 //! `liveness_tracker.rs` does the timing.

@@ -131,7 +131,7 @@ impl LivenessTracker {
         left.min()
     }
 
-    /// This peer's liveness; unsure if it has never been probed.
+    /// This peer's liveness; `Unsure` if it has never been probed.
     pub fn liveness(&self, peer: PeerId) -> Liveness {
         self.peers.get(&peer).map_or(
             Liveness::Unsure {

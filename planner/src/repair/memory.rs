@@ -41,7 +41,7 @@ pub struct ControllerMemory {
     not_stopped_by_ecs: Vec<TaskId>,
 }
 
-/// The permission that a task currently holds, its age, and the time since that task was last seen.
+/// The controller's outstanding permission for a task, its age, and the time since that task was last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Granted {
     grant: Grant,
@@ -299,8 +299,8 @@ impl ControllerMemory {
         hidden.map(|asked| (&asked.action, asked.age))
     }
 
-    /// Whether this peer has been in one transfer for `replacement_wait`, after which replicas that are queued for
-    /// it are placed elsewhere.
+    /// Whether one of this peer's transfers has run for at least `replacement_wait`. Replicas that are queued for the
+    /// peer are then placed elsewhere.
     pub(crate) fn is_slow(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
         let mut transfers = self.transfers.iter();
         transfers.any(|((_, from, to), age)| {

@@ -108,7 +108,7 @@ pub fn lacking(
     }
     let holders = |count: u64| counts.values().filter(|other| **other == count).count();
     let most = (counts.values().copied()).find(|count| holders(*count) * 2 > replicas);
-    // A replica with the newest tick may be the only one that took that write, and still be missing other points.
+    // A replica with the newest tick may be the only one that received that write, yet be missing other points.
     let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
     let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
     let older = behind.iter().map(|peer| (*peer, MissingData::Writes));

@@ -25,8 +25,8 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) chosen: Vec<PlannedAction>,
     /// The expected cluster view once all chosen actions have started.
     pub(crate) after: Option<ClusterView>,
-    /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot overtake
-    /// that shard.
+    /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot delay the
+    /// replication of that shard.
     pub(crate) reserved_peers: BTreeSet<PeerId>,
 }
 

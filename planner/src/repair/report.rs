@@ -28,7 +28,7 @@ pub struct ClusterReport {
     pub shards: usize,
     /// Shards with the desired number of healthy replicas.
     pub complete: usize,
-    /// Shards that are fully replicated even counting unreachable peers, with no recovering or unreachable replica.
+    /// Shards with no recovering or unreachable replica that meet the replica count required if all peers were up.
     pub settled: usize,
     /// Under-replicated shards with only one healthy replica.
     pub single: usize,
@@ -105,7 +105,7 @@ pub(crate) fn report(
             let fewest = zones.iter().map(|zone| of(zone)).min();
             let most = zones.iter().map(|zone| of(zone)).max();
             report.crowded += usize::from(most > fewest.map(|fewest| fewest + 1));
-            // A shard that resharding is filling has no Active replica until resharding finishes.
+            // A new shard created by resharding has no Active replica until resharding finishes.
             if healthy == 0 && !collection.resharding {
                 let name = ShardRef {
                     collection: name.clone(),

@@ -33,7 +33,7 @@ pub struct ControllerSettings {
     /// How long tasks must be surplus, or block a deployment, before one is drained. It exceeds the time for which
     /// data from ECS can be stale.
     pub surplus_delay: Duration,
-    /// The orders for a task that has not been seen for this long are cleared.
+    /// The permission or drain order for a task is cleared once the task has not been seen for this long.
     pub sight_timeout: Duration,
     /// The backoff after the first failure of an action; it doubles with each further failure.
     pub backoff_first: Duration,

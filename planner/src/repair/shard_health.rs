@@ -80,7 +80,7 @@ impl ShardHealth {
     }
 }
 
-/// How long a hung or unsure peer has been unresponsive; `Duration::MAX` for any other peer.
+/// How long a hung or unreachable peer has been unresponsive; `Duration::MAX` for a live or dead peer.
 fn unresponsive_for(view: &ClusterView, peer: PeerId) -> Duration {
     match view.liveness(peer) {
         Some(Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }) => *lasted,

@@ -14,7 +14,7 @@ use crate::time::Utc;
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The longest that a prune waits for a gap between backups. There is no gap if backups fill their whole interval.
+/// The maximum time that a prune waits for a gap between backups. If backups run back to back, no gap ever comes.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
 
 /// Whether to postpone a prune that has been due for `waited`, because a manual backup is requested or the next
@@ -29,7 +29,7 @@ pub fn is_backup_near(interval: Interval, now: Utc, requested: bool, waited: Dur
 pub enum RepositoryStep {
     /// Recreate the missing restic snapshot of this backup.
     Keep(BackupId),
-    /// Remove the restic snapshot of this backup, whose folder an operator deleted some time ago.
+    /// Remove the restic snapshot of this backup, whose directory an operator deleted some time ago.
     Forget(BackupId),
     /// Prune now: every valid backup has its restic snapshot.
     Prune,
@@ -37,8 +37,8 @@ pub enum RepositoryStep {
     Wait(String),
 }
 
-/// Decides the next step from all backups in the store and the restic snapshots in the repository. `missing_for` is how
-/// long each backup that has a restic snapshot has been observed without its folder.
+/// Decides the next step from all backups in the store and the restic snapshots in the repository. `missing_for` holds,
+/// for each restic snapshot, how long its backup's directory has been missing.
 pub fn next_repository_step(
     backups: &[KnownBackup],
     snapshots: &BTreeSet<BackupId>,
@@ -64,10 +64,10 @@ pub fn next_repository_step(
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let has_no_folder = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    // The folder must be missing from two listings an hour apart. A node that is stopped daily would never observe it
+    // The directory must be missing from two listings an hour apart. A node that is stopped daily would never see it
     // missing for a full day, and packs that are marked for deletion are kept for two more days anyway.
     let stays_missing = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
-    // Keep restic snapshots that are older than every folder: an operator may have moved their folders elsewhere.
+    // Keep restic snapshots older than every backup directory: an operator may have moved their directories elsewhere.
     let has_older_folder = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
     let mut orphaned = snapshots
         .iter()

@@ -45,8 +45,8 @@ pub struct RetentionSettings {
 }
 
 impl Default for RetentionSettings {
-    /// Keeps every backup for four hours. Each further hour costs three more backups than the hourly tier does. Most
-    /// mistakes are noticed within hours, when 15-minute granularity matters; after that, hourly is enough.
+    /// Keeps every backup for four hours. Most mistakes are noticed within hours, when 15-minute granularity matters.
+    /// After that, one backup per hour is enough, at a quarter of the count.
     fn default() -> Self {
         Self {
             interval: Interval::default(),
@@ -131,9 +131,9 @@ pub fn decide_retention(
     within_budget(settings, backups, kept)
 }
 
-/// Postpones the deletion of restorable backups while any `doubted` (missing or corrupt) restic pack is not yet
-/// `checked`. A backup that needs such a pack counts as good until it is verified again, and would displace intact
-/// backups. Returns the number of postponed deletions.
+/// Postpones the deletion of restorable backups until every missing or corrupt restic pack (`doubted`) is `checked`. A
+/// backup that needs such a pack counts as good until it is verified again, and would displace intact backups. Returns
+/// the number of postponed deletions.
 ///
 /// Only the newest two days' worth of expired backups are held back. If verification is disabled or stuck, retention is
 /// therefore delayed but never stopped, however often the leader changes.
@@ -215,8 +215,8 @@ fn keep_for_collection(
                 .collections
                 .get(name)
                 .filter(|collection| collection.complete);
-            // After a collection is deleted, later backups still advance its history. Otherwise its last backups would
-            // be kept forever.
+            // Backups taken after a collection was deleted still count towards its retention periods. Otherwise its
+            // last backups would be kept forever.
             let passes = ended.is_some_and(|ended| *backup >= ended) && contents.has_complete();
             (collection.is_some() || passes).then_some((*backup, collection.copied()))
         })
@@ -227,7 +227,7 @@ fn keep_for_collection(
 
     for tier in Tier::ALL {
         let count = tier.count(settings);
-        // A backup that failed verification does not take a tier's place from a good one.
+        // Skip backups that failed verification, so that they do not displace good ones from a retention tier.
         let trusted = statuses.iter().filter(|(_, s)| s.is_none() || good(*s));
         newest_of_each(
             settings,
@@ -238,7 +238,7 @@ fn keep_for_collection(
                 keep(backup, KeepReason::Tier(name.clone(), tier, begin));
             },
         );
-        // Keep a backup that failed verification as long as a good one, so that a false failure destroys nothing.
+        // Retain failed backups for as long as good ones, so that a spurious verification failure destroys nothing.
         let all = statuses.iter().copied();
         newest_of_each(settings, tier, count, all, |backup, begin, status| {
             if status.failed {
@@ -269,7 +269,7 @@ fn keep_for_collection(
 }
 
 /// Calls `found` for the newest backup in each of the tier's last `count` periods that have a backup. A backup that
-/// does not contain the collection makes its period count, but is not passed to `found`.
+/// does not contain the collection counts towards `count`, but is not passed to `found`.
 fn newest_of_each(
     settings: &RetentionSettings,
     tier: Tier,

@@ -60,8 +60,8 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    /// Whether a backup skipped for this reason allows an automatic fallback to an older one, because it is not a full
-    /// backup or is corrupt. Otherwise an operator must accept the loss: the backup may be only temporarily unreadable,
+    /// Whether the restore may fall back to an older backup automatically. It may if the skipped backup is corrupt or
+    /// is not a full backup. Otherwise an operator must accept the loss: the backup may be only temporarily unreadable,
     /// or falling back would roll back every collection for the sake of one.
     pub fn is_settled(&self) -> bool {
         match self {
@@ -166,7 +166,7 @@ fn older_sources(
     for name in restorable {
         let wanted = WantedCollections::These([name.clone()].into());
         let own = choose_backup_to_restore(&candidates, &wanted, given_up);
-        // Do not go back past a backup without the collection: before it, the name belonged to another collection.
+        // Stop at a backup without the collection: in older backups, the name may refer to a different collection.
         let passed = |why: &SkipReason| why.is_settled() || matches!(why, SkipReason::NotWhole(_));
         let from = own
             .backup
@@ -258,8 +258,8 @@ pub fn may_open(
     }
 }
 
-/// The collections that earlier backups have, that the newest full backup is missing, and whose deletion was not
-/// recorded. No newer backup is chosen automatically until an operator restores them or accepts their loss.
+/// The collections that are in earlier backups but missing from the newest full backup, with no recorded deletion. No
+/// newer backup is chosen automatically until an operator restores them or accepts their loss.
 pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
     let newest = newest_of_all(backups);
     newest.map_or_else(BTreeSet::new, |(id, contents)| {
@@ -278,7 +278,7 @@ fn restorable_missing(
     missing
 }
 
-/// The collections that earlier backups have, that backup `id` is missing, and whose deletion was not recorded.
+/// The collections that are in earlier backups but missing from backup `id`, with no recorded deletion.
 fn unexplained_missing(
     backups: &[KnownBackup],
     id: BackupId,

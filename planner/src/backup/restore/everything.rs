@@ -259,8 +259,8 @@ pub fn collection_failed(
     }
 }
 
-/// Returns the restore progress after the collections in `bad` were found corrupt in their backups, and whether their
-/// retries are used up. If so, a backup is chosen again, and `older` keeps the source of each restored collection.
+/// Returns the restore progress after the collections in `bad` were found corrupt, and whether their retries are
+/// exhausted. If so, a backup is chosen again, and `older` records which backup each restored collection came from.
 pub fn collections_failed(
     record: &RestoreProgress,
     bad: BTreeSet<(BackupId, CollectionName)>,
@@ -432,8 +432,8 @@ pub fn replicas_are_placed(
     holders_with_up_to(here(view), view, name, wanted)
 }
 
-/// The same for a collection that has been loaded. It may have fewer replicas than it could: repair adds those of a
-/// peer that joined during the load only after the restore has released the collection.
+/// The peers that hold each shard of a restored collection. It may still be under-replicated: a peer that joined during
+/// the restore only gets its replicas from a later repair.
 ///
 /// # Errors
 /// The reason why the replicas cannot be compared yet.
@@ -445,7 +445,7 @@ pub fn loaded_holders(
     holders_with_up_to(1, view, name, wanted)
 }
 
-/// Requires the collection's replication factor, but at most `peers` replicas of each shard.
+/// The peers that hold each shard. Fails if a shard has fewer replicas than the replication factor, capped at `peers`.
 fn holders_with_up_to(
     peers: usize,
     view: &ClusterView,
@@ -528,7 +528,7 @@ pub enum Agreement {
 pub fn agree(file: &FileEntry, counts: &BTreeMap<PeerId, u64>) -> Result<Agreement, CopiesDiffer> {
     let restored = match (counts.values().min(), counts.values().max()) {
         (Some(least), Some(most)) if least == most => *least,
-        // Estimates differ while a replica is being optimized, but a replica that was not loaded is empty.
+        // Tolerate estimated counts that differ during optimization. A replica that was never restored would be empty.
         (Some(least), Some(most)) if file.is_estimated() && *least > most / 2 => *least,
         _ => return Err(CopiesDiffer(counts.clone())),
     };

@@ -49,7 +49,7 @@ pub fn aliases(
 }
 
 /// One warning for each collection of the newest backup that was left out or restored from an older backup, grouped by
-/// the backup to pin. `decided` means that an operator chose the backup, so newer ones are ignored.
+/// the backup to protect from deletion. `decided` means that an operator chose the backup, so newer ones are ignored.
 pub fn shortfalls(
     backups: &[KnownBackup],
     record: &RestoreProgress,

@@ -73,7 +73,7 @@ pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) ->
     job
 }
 
-/// Returns the restore job with a new state. An ended job drops the fields that earlier releases cannot read.
+/// Returns the restore job with a new state. Ending a job clears the fields that older releases cannot read.
 pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     let mut job = RestoreJob {
         state,

@@ -1,4 +1,4 @@
-//! Decisions of a restore from another cluster's store.
+//! Decides how to restore from another cluster's store.
 //!
 //! Backup ids are timestamps, so two clusters often have the same ones. The backup id in a restore job with a
 //! [`SourceStore`] therefore never refers to one of this cluster's backups.

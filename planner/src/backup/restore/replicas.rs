@@ -123,10 +123,10 @@ pub fn may_interrupt(reports: &BTreeMap<PeerId, Loads>) -> Result<(), Obstacle> 
     }
 }
 
-/// Checks that a task in Raft term `current` may start restoring a replica on an order issued in term `ordered`.
+/// Checks that a task in Raft term `current` may start a replica restore that was requested in term `ordered`.
 ///
 /// # Errors
-/// The order comes from a former controller, and the collection may be serving clients by now.
+/// The request comes from a former controller, and the collection may be serving clients by now.
 pub fn may_load(ordered: u64, current: u64) -> Result<(), Obstacle> {
     match ordered >= current {
         true => Ok(()),

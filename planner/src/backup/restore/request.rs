@@ -36,7 +36,7 @@ pub struct RestoreRequest {
     /// Delete the existing collections at the end, and make their names aliases of the restored ones.
     #[serde(default)]
     pub replace: bool,
-    /// Accept the loss of collections that disaster recovery cannot restore, or that earlier generations had.
+    /// Accept the loss of collections that disaster recovery cannot restore, or that only earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
     /// Restore a backup from a newer Qdrant version without a prior test restore. The first release rejects a request
@@ -102,7 +102,7 @@ impl RestoreRequest {
     }
 }
 
-/// Checks that the backup which a restore request names with `--backup` can be restored.
+/// Checks that the backup specified with `--backup` can be restored.
 ///
 /// # Errors
 /// The backup is missing, unfinished, unreadable, foreign or being deleted, or the running Qdrant cannot open it.
@@ -126,7 +126,7 @@ pub fn named_backup(
     }
 }
 
-/// Checks that the running Qdrant can open those requested collections that are complete in this backup.
+/// Checks that the running Qdrant can open the requested collections, ignoring any that are incomplete in this backup.
 ///
 /// # Errors
 /// The backup is from a newer Qdrant version and has not passed a test restore.

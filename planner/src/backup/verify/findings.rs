@@ -43,7 +43,7 @@ impl<'a> Findings<'a> {
         })
     }
 
-    /// The times of the `l0` failures with no later successful read. If the times are equal, the failure counts.
+    /// The times of the checksum (`l0`) failures that are not followed by a strictly later successful read.
     pub(super) fn standing_failures(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
         let failures = self.0.iter().filter(move |(record, failed)| {
@@ -52,8 +52,8 @@ impl<'a> Findings<'a> {
         failures.map(|(record, _)| record.at)
     }
 
-    /// The earliest timestamp with which a new read record with the outcome `failed` overrides the file's current
-    /// verification result, or `None` if the two outcomes agree.
+    /// The earliest timestamp that a new verification record needs to override the file's current result. `failed` is
+    /// the new outcome. Returns `None` if it matches the current result.
     pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
         let present = match (self.standing_failures().max(), failed) {
             (Some(failure), false) => Some(failure),

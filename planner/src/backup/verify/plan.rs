@@ -4,7 +4,7 @@
 //! covers `l0` and `l1`), and corrupt backups that may have been repaired. Then single shards are test-restored, least
 //! recently verified first. Finally all backups are read again periodically, because a backup kept for a year must
 //! still be readable then. Only one verification runs at a time. It deletes nothing, and its result is stored in the
-//! backup's folder.
+//! backup's directory.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,7 +78,7 @@ pub enum Verification {
         #[serde(rename = "set")]
         backup: BackupId,
     },
-    /// Restore one shard into a temporary (scratch) Qdrant and compare it with the sampled points.
+    /// Restore one shard into a temporary Qdrant and compare it with the sampled points.
     #[display("test restore of shard {shard} of collection {index} from backup {backup}")]
     Restore {
         /// The backup to restore from.
@@ -111,10 +111,10 @@ pub struct VerificationOrder {
     pub at: Utc,
 }
 
-/// A task's response to a verification order.
+/// A task's response to a verification job that the leader assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VerificationAnswer {
-    /// The order that this response refers to.
+    /// The job assignment that this response refers to.
     pub order: VerificationOrder,
     /// The progress of the job.
     pub stands: VerificationProgress,
@@ -138,10 +138,10 @@ pub struct VerificationReport {
     /// The size in bytes of the largest file that the task can test-restore now. Zero if it cannot restore any.
     #[serde(default)]
     pub room: u64,
-    /// The current verification order. Only the leader sets it.
+    /// The verification job that is currently assigned, and to which peer. Only the leader sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<VerificationOrder>,
-    /// The task's response to the last order that it received.
+    /// The task's response to the last verification job assigned to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<VerificationAnswer>,
 }
@@ -364,7 +364,7 @@ fn restore_due(
             });
             found.map(|(backup, _)| backup.backup)
         };
-        // After a file fails, test-restore the file that replaces it without waiting, whether it is newer or older.
+        // After a file fails verification, immediately test-restore the next candidate, whether it is newer or older.
         let good = newest_where(&|verification, has_failed| !has_failed && restored(verification));
         let failed = newest_where(&|_, has_failed| has_failed) > good;
         let already_restored = backup
@@ -382,7 +382,7 @@ fn restore_due(
     best.map(|(_, work)| work)
 }
 
-/// Decides when verification reads move to another task, which then has to read every chunk again.
+/// Tracks failed verification reads to decide when to switch to another task, which must then reread every chunk.
 #[derive(Debug, Default)]
 pub struct ReadFailures {
     /// The peer whose last read ended without a result, and whether the next read should avoid that peer.

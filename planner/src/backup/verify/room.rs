@@ -4,13 +4,13 @@
 //! Its remaining memory use (point ids, the indexes of appendable segments) cannot be derived from the file size, so
 //! memory is limited at run time instead of estimated in advance.
 
-/// The disk space, and also the memory, that a scratch Qdrant needs regardless of the shard's size.
+/// The baseline disk space and memory that the temporary Qdrant of a test restore needs, whatever the shard's size.
 const BASE: u64 = 256 << 20;
 /// A test restore's disk usage as a multiple of the file size: the archive, its unpacked contents, and as much again
 /// for Qdrant's writes.
 const TIMES_ON_DISK: u64 = 3;
 
-/// The heap that a scratch Qdrant may use: half of the free memory.
+/// The heap limit for the temporary Qdrant of a test restore: half of the free memory.
 pub fn memory_limit(free: u64) -> u64 {
     free / 2
 }

@@ -1,55 +1,56 @@
-//! Decides whether the folder of a scratch Qdrant may be removed. Verification deletes no other local files.
+//! Decides whether the scratch directory, which holds the temporary Qdrant of a test restore, may be removed.
+//! Verification deletes no other local files.
 //!
-//! The folder is identified by its location and a marker file, so that a folder created by another program, or a
+//! The directory is identified by its location and a marker file, so that a directory created by another program, or a
 //! symlink to somewhere else, is never emptied.
 
 use derive_more::Display;
 
-/// The name of the scratch Qdrant's folder. Its parent directory is next to Qdrant's storage directory.
+/// The name of the scratch directory for test restores. Its parent is next to Qdrant's storage directory.
 pub const FOLDER: &str = "scratch";
-/// The marker file that identifies the folder as the entrypoint's. It is created first and removed last.
+/// The marker file that shows that the entrypoint created the directory. It is created first and removed last.
 pub const MARK: &str = ".entrypoint-scratch";
 /// The exact contents of the marker file.
 pub const SAYS: &str = "a scratch Qdrant of the entrypoint; may be removed at any time\n";
 
-/// The current state of the scratch folder's path on disk.
+/// The current state of the scratch directory on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObservedFolder {
     /// Whether the path is a directory and not a symlink.
     pub is_folder: bool,
     /// Whether the parent is a directory and not a symlink.
     pub place_is_folder: bool,
-    /// Whether the folder is on the same file system as its parent, that is, not a mount point.
+    /// Whether the directory is on the same file system as its parent, that is, not a mount point.
     pub same_device: bool,
-    /// Whether the folder contains Qdrant's storage or is inside it, after resolving symlinks.
+    /// Whether the directory contains Qdrant's storage or is inside it, after resolving symlinks.
     pub meets_storage: bool,
     /// Whether the marker file exists and has the expected contents.
     pub marked: bool,
-    /// Whether the folder is empty.
+    /// Whether the directory is empty.
     pub empty: bool,
 }
 
-/// Why a folder must not be removed as a scratch folder.
+/// Why a supposed scratch directory must not be removed.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum NotScratch {
     /// The path or its parent is a symlink or a file.
     #[display("it or its parent is a symlink or not a directory")]
     Folder,
-    /// The folder is a mount point.
+    /// The directory is a mount point.
     #[display("it is a mount point")]
     Mounted,
-    /// The folder overlaps with Qdrant's storage directory.
+    /// The directory overlaps with Qdrant's storage directory.
     #[display("it overlaps with Qdrant's storage directory")]
     Storage,
-    /// The folder has files but no valid marker file.
+    /// The directory has files but no valid marker file.
     #[display("it was not created by the entrypoint")]
     Unmarked,
 }
 
-/// Checks whether the folder may be removed with all its contents.
+/// Checks whether the scratch directory may be removed with all its contents.
 ///
 /// # Errors
-/// Returns the reason why the folder must be left alone.
+/// Returns the reason why the directory must be left alone.
 pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     let ObservedFolder {
         is_folder,
@@ -68,7 +69,7 @@ pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     if meets_storage {
         return Err(NotScratch::Storage);
     }
-    // A crash before the marker is written, or after it is removed, leaves an empty folder.
+    // A crash before the marker is written, or after it is removed, leaves an empty directory.
     match marked || empty {
         true => Ok(()),
         false => Err(NotScratch::Unmarked),

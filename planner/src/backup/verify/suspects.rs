@@ -29,7 +29,7 @@ pub struct Suspects {
     doubted: BTreeSet<String>,
     /// The packs that were already listed as missing or corrupt in this leader's first listing, and still are.
     inherited: Option<BTreeSet<String>>,
-    /// The verification records that each backup had when it became suspect; `None` until they can be read.
+    /// Each backup's verification records from before it was flagged for rereading; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
 }
 
@@ -75,7 +75,7 @@ impl Suspects {
         in_repository.filter(is_unread).map(|b| b.backup).collect()
     }
 
-    /// The missing or corrupt packs whose effect is known: all once every suspect backup has been reread, else none.
+    /// Returns all missing or corrupt packs once every backup that may need them has been reread, and none before that.
     pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
         match self.unread(backups).is_empty() {
             true => self.doubted.clone(),

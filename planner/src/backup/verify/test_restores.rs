@@ -68,8 +68,8 @@ impl TestRestores {
         }
     }
 
-    /// The test restores that must wait, across all backups: their shard is in backoff, or it passed within the
-    /// interval in a backup that has since been deleted.
+    /// The test restores that must wait, across all backups. A shard waits while it is in backoff, or if it recently
+    /// passed a test restore from a backup that has since been deleted.
     pub fn waiting(
         &self,
         pace: &VerificationPace,

@@ -1,5 +1,5 @@
-//! The decisions of a survivor that has claimed the next generation, or whose Qdrant is stopped for another survivor's
-//! claim (R4, R8).
+//! Decides what a survivor of a quorum loss does once it has claimed the next generation, or has stopped its Qdrant for
+//! another survivor's claim (R4, R8).
 //!
 //! Every survivor stops Qdrant before the Raft state is reset, the claimant last. A cluster without a quorum still
 //! acknowledges writes on its reachable replicas, so a replica left running would get points that the others miss.
@@ -19,7 +19,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimMark, ClaimOutcome, DataLabel, HoldMark, NodeState, RecoveryClaim};
 use crate::settings::Settings;
 
-/// Decides the next action of a member whose data label records its own quorum recovery claim.
+/// Decides the next action of a member that has recorded its own quorum recovery claim on disk.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -136,8 +136,8 @@ fn advance_claim(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> D
     }
 }
 
-/// Times out a claim that cannot be formed, as in `claimant`. A peer that has reset its Raft state cannot return to its
-/// generation, so the limit allows for the loss timeout to run once more.
+/// Times out a claim that cannot be formed, as in `claimant`. The limit is twice the loss timeout, in case that timer
+/// restarts, because a peer that has reset its Raft state cannot return to its old generation.
 fn held_too_long(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -183,9 +183,9 @@ fn abandon_claim(
     Decision::act(Phase::RecoveringQuorum, action, Reason::ClaimOvertaken(why))
 }
 
-/// Decides after this task's claim has failed. If the Raft state was not reset, the peer simply resumes. Otherwise it
-/// can no longer run in its generation, and keeps its data for the survivors' next attempt. If the old generation turns
-/// out to be alive, the task asks for permission to quarantine its data and join empty.
+/// Decides what to do after this task's claim has failed. If the Raft state was not reset, the peer simply resumes.
+/// Otherwise it can no longer run in its generation, and keeps its data for the next recovery attempt. If the old
+/// generation turns out to be alive, the task asks for permission to quarantine its data and join empty.
 fn after_failed_claim(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -238,8 +238,8 @@ fn after_failed_claim(
     }
 }
 
-/// Stops Qdrant for another survivor's claim that lists this peer. Survivors stop in descending order of peer id, and
-/// resume only if the claim fails. Returns `None` until it is this peer's turn.
+/// Stops Qdrant for another task's quorum recovery claim that lists this peer. The surviving peers stop in descending
+/// order of peer id, and resume only if the claim fails. Returns `None` until it is this peer's turn.
 pub(crate) fn stop_for_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -275,7 +275,7 @@ pub(crate) fn stop_for_claim(
     Some(stop_for(seen, label, &task, &claim_details).alarm(alarm))
 }
 
-/// Stops Qdrant for this claim, and records that in the data label.
+/// Stops Qdrant for this quorum recovery claim, and records that on disk.
 fn stop_for(
     seen: &Observation,
     label: &DataLabel,

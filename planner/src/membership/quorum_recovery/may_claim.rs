@@ -53,8 +53,8 @@ pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
     }
 }
 
-/// Returns a local, possibly lasting reason why this task could not make the claim. Signs of life from missing peers
-/// do not count, because they block all survivors equally.
+/// Returns a local, possibly persistent reason why this task cannot start quorum recovery. Signs of life from missing
+/// peers do not count, because they block all surviving peers equally.
 pub(crate) fn why_we_cannot_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -140,7 +140,7 @@ pub(crate) enum ClaimHindered {
     Never(Obstacle),
 }
 
-/// Rechecks that quorum recovery (R8) may proceed: no missing peer has shown a sign of life, and no survivor commits.
+/// Rechecks that quorum recovery (R8) may proceed: no missing peer shows a sign of life, and no other peer commits.
 pub(crate) fn still_allowed(
     settings: &Settings,
     memory: &TaskMemory,
@@ -165,7 +165,7 @@ pub(crate) fn still_allowed(
     missing_peers_timed_out(settings, memory).map_err(ClaimHindered::NotYet)
 }
 
-/// The reachable survivors that have not yet reported their Qdrant as stopped for this claim.
+/// The reachable surviving peers that have not yet reported stopping Qdrant for this quorum recovery claim.
 pub(crate) fn still_running(
     settings: &Settings,
     seen: &Observation,
@@ -192,8 +192,8 @@ pub(crate) fn is_stopped_for(report: &NodeReport, claim: &Token) -> bool {
     is_stopped(report) && report.details.recovery.rests_for.as_ref() == Some(claim)
 }
 
-/// Returns another survivor's open claim that lists this peer, with its claimant. Uses the store, or the claimant's
-/// node report if the store is unreadable.
+/// Returns another task's open quorum recovery claim that lists this peer, with its claimant. Uses the store, or the
+/// claimant's node report if the store is unreadable.
 pub(crate) fn claim_for_us(
     settings: &Settings,
     seen: &Observation,
@@ -293,8 +293,8 @@ fn no_survivor_commits(
     Ok(())
 }
 
-/// Checks that no survivor outranks this one, or that all that do have continuously reported for the loss timeout that
-/// they cannot claim. If one of them becomes unreachable, both that timer and the missing peers' timer restart.
+/// Checks that this task may lead the recovery: either no surviving peer outranks it, or those that do have reported
+/// for a full loss timeout that they cannot. If one becomes unreachable, that timer and the loss timer both restart.
 fn most_advanced(
     settings: &Settings,
     memory: &TaskMemory,

@@ -1,4 +1,5 @@
-//! Interprets one iteration's observations of the missing peers and the higher-ranked survivors (R8).
+//! Interprets one iteration's observations after a quorum loss: of the missing peers, and of the surviving peers that
+//! outrank this one (R8).
 
 use core::net::IpAddr;
 use core::time::Duration;
@@ -14,7 +15,8 @@ use crate::obstacle::Obstacle;
 use crate::records::{NodeReport, NodeState};
 use crate::settings::Settings;
 
-/// Whether to time the missing peers: Raft is not committing, this task has made a claim, or it is waiting to rejoin.
+/// Whether to run the loss timer for missing peers: Raft is not committing, or this task has claimed a quorum recovery
+/// or is waiting to rejoin after one.
 pub(crate) fn is_quorum_in_doubt(
     settings: &Settings,
     no_commit: Duration,

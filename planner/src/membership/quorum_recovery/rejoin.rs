@@ -1,4 +1,4 @@
-//! The decisions of a survivor once the next generation is formed: it rejoins with its data (R8).
+//! Decides how a survivor of a quorum loss rejoins with its data once the next generation is formed (R8).
 //!
 //! A rejoining peer marks all its replicas Active even if they missed writes, and equal point counts do not prove
 //! equal content. It therefore drops each replica that is also held by a member that stopped later. It does not join
@@ -145,8 +145,8 @@ fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity)
         && report.generation.as_ref() == Some(&formed.generation)
 }
 
-/// Whether `peer` has every write that `us` has, because it stopped later. If both are behind, neither is known to be
-/// newer.
+/// Whether `peer` stopped later than `us`, and so has every write that `us` has. If both have stale data, neither is
+/// known to be newer.
 fn newer(formed: &ClusterIdentity, peer: PeerId, us: PeerId) -> bool {
     let behind = |peer| formed.behind.contains(&peer);
     match (behind(peer), behind(us)) {

@@ -13,8 +13,8 @@ use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeStat
 use crate::settings::Settings;
 
 /// This task's view of the generation that lost its quorum: its peers, voters and commit index. The view normally comes
-/// from the local Qdrant. After a claim it comes from the data label, because a reset Raft state lists no other peers.
-/// While the task waits to rejoin, it comes from the generation's record.
+/// from the local Qdrant. After a claim it comes from the claim on disk, because a reset Raft state lists no other
+/// peers. While the task waits to rejoin, it comes from the generation's record.
 pub(crate) struct SurvivorView<'a> {
     pub(crate) generation: &'a GenerationId,
     pub(crate) peer: PeerId,
@@ -79,7 +79,7 @@ impl<'a> SurvivorView<'a> {
         }
     }
 
-    /// Builds the view from the disk, because Qdrant cannot start at a new address without a quorum.
+    /// Builds the view from the Raft state on disk, because Qdrant cannot start at a new address without a quorum.
     fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, Obstacle> {
         let disk = &seen.disk;
         if let Some(damage) = &disk.raft_damage {

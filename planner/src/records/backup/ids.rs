@@ -64,8 +64,8 @@ impl FromStr for BackupId {
     }
 }
 
-/// A collection's folder in a backup: `c000`, `c001`, … Collection names may contain characters that are invalid in
-/// paths.
+/// A collection's directory in a backup: `c000`, `c001`, … It is numbered because collection names may contain
+/// characters that are invalid in paths.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

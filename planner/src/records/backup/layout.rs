@@ -21,12 +21,12 @@ pub const MANIFEST: &str = "manifest.json";
 pub const TOMBSTONE: &str = "tombstone.json";
 /// The name of the file that protects a backup from deletion.
 pub const PIN: &str = "pin.json";
-/// The folder of the per-shard result records.
+/// The directory of the per-shard result records.
 const PARTS: &str = "parts";
-/// The folder of the verification records.
+/// The directory of the verification records.
 pub const VERIFICATIONS: &str = "proofs";
 
-/// The path of a backup's folder in the store.
+/// The path of a backup's directory in the store.
 pub fn backup_folder(backup: BackupId) -> String {
     format!("{SETS}/{backup}")
 }
@@ -46,7 +46,7 @@ pub(crate) fn verification(level: VerificationLevel, at: Utc) -> String {
     format!("{VERIFICATIONS}/{level}-{}.json", BackupId::at(at))
 }
 
-/// A file that a backup's folder may contain.
+/// A file that a backup's directory may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BackupEntry {
     /// The backup's plan, [`PLAN`].
@@ -66,7 +66,7 @@ pub enum BackupEntry {
 }
 
 impl BackupEntry {
-    /// The path relative to the backup's folder.
+    /// The path relative to the backup's directory.
     pub fn path(self) -> String {
         match self {
             Self::Plan => PLAN.to_owned(),

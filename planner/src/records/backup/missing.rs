@@ -27,7 +27,7 @@ pub enum MissingReason {
     Resharding,
     /// The collection's shard count, shard keys or parameters changed during the backup.
     Changed,
-    /// Qdrant lists fewer or other shards than the collection should have.
+    /// The shards that Qdrant lists do not match those that the collection should have.
     Shards,
     /// No reachable peer that stays in the cluster has an Active replica.
     NoSource,

@@ -29,7 +29,7 @@ pub trait Record: DeserializeOwned {
     fn check(&self) -> Result<(), RecordFault>;
 }
 
-/// Parses the record found at `path` in the folder `sets/<folder>`.
+/// Parses the record found at `path` in the directory `sets/<folder>`.
 ///
 /// # Errors
 /// Fails if the record is malformed, inconsistent, misplaced or in a newer format.

@@ -11,9 +11,9 @@ use crate::records::backup::ids::{BackupId, CollectionIndex};
 /// A rejected record, with its location and fault. A backup whose manifest is rejected is neither used nor deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordRefusal {
-    /// The folder of the backup, as it is named in the store.
+    /// The name of the backup's directory in the store.
     pub folder: String,
-    /// The record's path within the folder.
+    /// The record's path within the backup's directory.
     pub path: String,
     /// Why the record was rejected.
     pub fault: RecordFault,
@@ -22,7 +22,7 @@ pub struct RecordRefusal {
 /// What is wrong with a record.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RecordFault {
-    /// The folder name is not a backup id.
+    /// The directory name is not a backup id.
     #[display("the folder is not named like a backup (20260228T091500Z)")]
     Folder,
     /// The path is not that of a backup record.
@@ -48,7 +48,7 @@ pub enum RecordFault {
     /// A field is missing, unknown, malformed or of the wrong type.
     #[display("the record does not match its format: {_0}")]
     Shape(String),
-    /// The backup id in the record differs from the name of its folder.
+    /// The backup id in the record differs from the name of its directory.
     #[display("the record belongs to backup {_0}")]
     OtherBackup(BackupId),
     /// The record is not stored at the path that its contents imply. Holds the correct path.
@@ -66,7 +66,7 @@ pub enum RecordFault {
     /// The record names a requester, but the backup is not manual.
     #[display("the record names a requester, but the backup is not manual")]
     Asked,
-    /// Two collections have this folder.
+    /// Two collections share this directory.
     #[display("two collections are in the folder {_0}")]
     SameIndex(CollectionIndex),
     /// Two collections have this name.

@@ -1,4 +1,4 @@
-//! Checks shared by the guards for replicas, peers, orders and drains.
+//! Checks shared by the guards for replicas, peers, permissions and drains.
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};

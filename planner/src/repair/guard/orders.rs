@@ -128,9 +128,9 @@ fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     }
 }
 
-/// In a single-task service, the other peer that still holds replicas, and their number. ECS stops that peer as soon
-/// as the new task is ready, which would lose them. If neither task is ready, the one with more replicas goes first
-/// to avoid a deadlock.
+/// In a single-task service, returns the other peer that still holds replicas, with its replica count. ECS stops that
+/// peer as soon as the new task is ready, which would lose them. If neither task is ready, the one with more replicas
+/// goes first to avoid a deadlock.
 fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usize)> {
     if view.limit() != Some(1) {
         return None;

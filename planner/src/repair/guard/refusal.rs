@@ -94,7 +94,7 @@ pub enum Refusal {
     Healthy,
     /// The replication factor is already at least the requested one.
     FactorReached,
-    /// The orders in the cluster metadata cannot be read.
+    /// The controller's permission and drain order cannot be read from the cluster metadata.
     OrdersUnread(String),
     /// Another permission is outstanding, and only one is granted at a time.
     GrantOut(Grant),
@@ -108,7 +108,7 @@ pub enum Refusal {
     NotGranted,
     /// The task is not waiting for the permission to be granted.
     NotWaiting(TaskId),
-    /// This peer is unreachable but still in Raft, and may be the last one that quarantined its data.
+    /// This peer is unreachable but still in Raft, and may have just quarantined its data.
     StillListed(PeerId),
     /// Too few peers hold data or are ready to keep a quorum if another empty peer joins and fails.
     Dataless {

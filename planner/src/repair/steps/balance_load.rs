@@ -109,7 +109,7 @@ fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName
     order
 }
 
-/// Collects the best move of each of the collection's replicas into each zone that it may move to.
+/// For each replica of the collection, collects the best move into each permitted zone.
 fn offers_of<'a>(
     builder: &PlanBuilder<'a>,
     rule: Rule,
