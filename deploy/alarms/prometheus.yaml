@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "No reachable node has had an Active replica of a shard for two minutes."
           description: "Reads and writes on the shard fail. Its data may return when its nodes do."
-          action: "Check the tasks that held a replica. Do not stop them: their disks may hold the last one."
+          action: "Check the tasks that held a replica. Do not stop them: their disks may hold the last replica."
           runbook: docs/runbook.md#shard_unavailable
       - alert: QdrantAddressOccupied
         expr: "max by (name) (entrypoint_alarm{name=\"address_occupied\"}) == 1"
@@ -54,7 +54,7 @@ groups:
           severity: critical
           alarm: address_occupied
         annotations:
-          summary: "A new task has had the address of a dead node with a shard's only replica for two minutes."
+          summary: "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica."
           description: "Qdrant does not let a peer join at the address of a peer that still holds replicas."
           action: "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost."
           runbook: docs/runbook.md#address_occupied
@@ -77,7 +77,7 @@ groups:
           alarm: quorum_recovery
         annotations:
           summary: "Quorum was lost, and the surviving nodes are forming a new generation with their data."
-          description: "The cluster returns within seconds. The latest changes to collections, aliases and indexes may be missing."
+          description: "The cluster recovers within seconds. The latest changes to collections, aliases and indexes may be missing."
           action: "Check that the collections and aliases match what your applications created."
           runbook: docs/runbook.md#quorum_recovery
       - alert: QdrantQuorumRecoveryStuck
@@ -153,7 +153,7 @@ groups:
           severity: critical
           alarm: clusters_contradict
         annotations:
-          summary: "Possible split brain: nodes, or nodes and the store, report conflicting generations."
+          summary: "Possible split brain: nodes disagree with each other or with the store about the cluster generation."
           description: "The task takes no action and leaves all data untouched."
           action: "Determine which cluster is the correct one, and stop the other."
           runbook: docs/runbook.md#clusters_contradict
@@ -309,7 +309,7 @@ groups:
         annotations:
           summary: "This task's Qdrant rejects the entrypoint's API key."
           description: "The task is not ready and cannot be repaired."
-          action: "Run `entrypoint check-config` and give both the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
+          action: "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
           runbook: docs/runbook.md#key_refused
       - alert: QdrantQdrantRestarts
         expr: "max by (name) (entrypoint_alarm{name=\"qdrant_restarts\"}) == 1"
@@ -351,7 +351,7 @@ groups:
           severity: critical
           alarm: copies_diverged
         annotations:
-          summary: "The Active replicas of a shard differ in their clocks or points."
+          summary: "The Active replicas of a shard differ in their logical clocks or points."
           description: "Reads return different results depending on the node."
           action: "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md)."
           runbook: docs/runbook.md#copies_diverged

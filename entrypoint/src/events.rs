@@ -18,7 +18,8 @@ events! {
     SUMMARY = "entrypoint.summary": "The enabled and disabled features, and the URLs of the dashboard and the status page.";
     WARNING = "entrypoint.warning": "The configuration or the environment is valid but likely to cause problems.";
     FAILED = "entrypoint.failed": "The entrypoint hit a fatal error and exits.";
-    DECISION = "decision": "The reconcile loop's decision changed. Includes the phase, action and reason, and with an alarm or at level debug also the observations.";
+    DECISION = "decision": "The reconcile loop's decision changed. Includes the phase, action and reason. With an \
+        alarm or at debug level, it also includes the observed state.";
     ALARM = "alarm": "A critical alarm was raised and needs an operator.";
     ALARM_WARNING = "alarm.warning": "A warning was raised for a problem that resolves itself or is not yet urgent.";
     ALARM_OVER = "alarm.over": "An alarm or a warning has cleared.";
@@ -36,7 +37,8 @@ events! {
     RECOVERY_REJOINED = "requorum.rejoined": "Quorum recovery: this task has joined the new generation with its data.";
     RECREATED = "generation.recreated": "This member has rewritten records of its generation that were missing from the store.";
     JOINED = "peer.joined": "This task's Qdrant has joined the cluster as a Raft voter.";
-    DISCARDED = "disk.discarded": "Qdrant's files were deleted from this disk, because they were never served or contained no collection.";
+    DISCARDED = "disk.discarded": "Qdrant's files were deleted from this disk, because their data was never served to \
+        clients or they contained no collections.";
     FREED_LATE = "disk.freed_late": "An interrupted deletion of Qdrant's files was completed.";
     QUARANTINED = "disk.set_aside": "The data on this disk was quarantined.";
     READY = "ready": "This task is ready for traffic from the load balancer.";
@@ -58,15 +60,18 @@ events! {
     GRANT_GIVEN = "grant.given": "The controller allowed a task to join or to become ready.";
     GRANT_WITHDRAWN = "grant.withdrawn": "The controller cleared a task's admission, because it was used or is no longer needed.";
     DRAIN_BEGUN = "evacuation.begun": "The controller started to drain a task so that ECS can stop it.";
-    DRAIN_ENDED = "evacuation.ended": "The controller cleared a task's drain order.";
+    DRAIN_ENDED = "evacuation.ended": "The controller cleared the drain request for a task.";
     PEER_RELEASED = "peer.released": "A drained task has no replicas left and is waiting for ECS to stop it.";
     REPAIR_PLAN = "heal.plan": "The repair plan changed. Includes the next action and what the controller is waiting for.";
     REPAIR_ACTION = "heal.action": "The controller sent a change request to Qdrant.";
     REPAIR_REFUSED = "heal.refused": "The controller skipped a change because its final precondition check failed.";
     REPAIR_FAILED = "heal.failed": "Qdrant rejected a change or did not respond. The controller retries later.";
-    DIVERGENCE_SUSPECT = "divergence.suspect": "An Active replica's clocks lag behind the other replicas. The comparison will be repeated.";
-    DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their clocks or points. The controller repairs a replica that is behind or outvoted; points without a majority need an operator.";
-    DIVERGENCE_REWRITTEN = "divergence.rewritten": "The outvoted points of a replica were overwritten with the majority's values.";
+    DIVERGENCE_SUSPECT = "divergence.suspect": "The logical clocks of an Active replica lag behind those of the other \
+        replicas. The comparison will be repeated.";
+    DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their logical clocks or points. The controller \
+        repairs a replica that lags or disagrees with the majority; points with no majority value need an operator.";
+    DIVERGENCE_REWRITTEN = "divergence.rewritten": "Points on which a replica disagreed with the majority were \
+        overwritten with the majority's values.";
     DIVERGENCE_OVER = "divergence.over": "The replicas no longer differ.";
     WANTED = "service.wanted": "The ECS service's desired revision or task count changed.";
     WANTED_UNKNOWN = "service.unknown": "The desired revision and task count are unknown, because the ECS API is disabled or failing.";
@@ -74,17 +79,21 @@ events! {
     PROTECTION_OFF = "protection.off": "This task has released its task protection.";
     PROTECTION_REFUSED = "protection.refused": "A task protection request failed and will be retried.";
     PROTECTION_LOST = "protection.lost": "Task protection has expired.";
-    MEMBER_FORGOTTEN = "member.forgotten": "The controller removed a long-dead task's record from the store.";
+    MEMBER_FORGOTTEN = "member.forgotten": "The controller removed the member record of a long-dead task from the \
+        store.";
     MEMBER_STOPPED = "member.stopped": "The controller asked ECS to stop an unreachable task, in case it is still running.";
-    MEMBER_KEPT = "member.kept": "The record of a long-unreachable task is kept in the store for now.";
+    MEMBER_KEPT = "member.kept": "A task has been unreachable for a long time, but its member record is kept in the \
+        store for now.";
     BACKUP_ASKED = "set.asked": "A manual backup was requested and is queued for the controller.";
     BACKUP_REQUEST_DROPPED = "set.request_dropped": "A backup request was dropped.";
     BACKUP_BEGUN = "set.begun": "A backup has started, and each shard is assigned to a task.";
     BACKUP_PART = "set.part": "This task has backed up a shard and read it back.";
     BACKUP_ADDED = "set.added": "How many bytes of a shard were read from Qdrant, and how many were new to the backup repository.";
     REPOSITORY_UNCHECKED = "store.unchecked": "A backup is starting although the check for missing repository files did not succeed.";
-    REPOSITORY_MENDED = "set.mended": "A file in the backup repository was missing or corrupt, and its recoverable content was rewritten. At level info: a new password was added to the repository.";
-    REPOSITORY_PRUNED = "set.pruned": "Packs that no backup needs were deleted from the backup repository, or marked for deletion.";
+    REPOSITORY_MENDED = "set.mended": "A file in the backup repository was missing or corrupt, and its recoverable \
+        content was rewritten. At info level, it means that a new password was added to the repository.";
+    REPOSITORY_PRUNED = "set.pruned": "Pack files that no backup needs were deleted from the backup repository, or \
+        marked for deletion.";
     BACKUP_PART_FAILED = "set.part_failed": "This task failed to back up a shard.";
     BACKUP_NOT_TAKEN = "set.not_taken": "This task is not taking part in a backup, or has stopped taking part.";
     BACKUP_WAITS = "set.waits": "A backup is waiting, for the given reason.";

@@ -340,8 +340,7 @@ fn values_just_within_the_rules_are_accepted() {
 fn a_temporary_directory_outside_the_storage_is_a_warning() {
     let config = read(&[("QDRANT__STORAGE__TEMP_PATH", "/scratch")]);
     assert_eq!(config.warnings.len(), 1, "{:?}", config.warnings);
-    let expected =
-        "QDRANT__STORAGE__TEMP_PATH=/scratch is outside of QDRANT__STORAGE__STORAGE_PATH";
+    let expected = "QDRANT__STORAGE__TEMP_PATH=/scratch is outside QDRANT__STORAGE__STORAGE_PATH";
     assert!(
         config.warnings[0].starts_with(expected),
         "{:?}",

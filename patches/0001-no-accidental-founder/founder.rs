@@ -15,8 +15,9 @@ pub fn refuse_accident(distributed: bool, bootstrap: bool, storage: impl AsRef<P
     if would_found(distributed, bootstrap, storage.as_ref()) && !told {
         // Bypass the logger: the log level could hide the only line that explains the exit.
         eprintln!(
-            "qdrant: refusing to found a new cluster: cluster mode is on, {} has not been in a cluster, and no other \
-             peer is given with --bootstrap; give one, or set {VARIABLE}=true on the one peer that is to be the first",
+            "qdrant: refusing to bootstrap a new cluster: cluster mode is enabled, {} has never been part of a \
+             cluster, and --bootstrap is not set; pass --bootstrap to join an existing cluster, or set {VARIABLE}=true \
+             on the first peer only",
             storage.as_ref().display(),
         );
         std::process::exit(EXIT_CODE);

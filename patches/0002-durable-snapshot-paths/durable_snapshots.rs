@@ -81,7 +81,7 @@ fn publish_blocking(
 
 fn withdraw(path: &Path) {
     if let Err(err) = fs::remove_file(path) {
-        log::warn!("Failed to withdraw a snapshot that could not be made durable: {err}");
+        log::warn!("Failed to remove a snapshot file that could not be made durable: {err}");
     }
 }
 

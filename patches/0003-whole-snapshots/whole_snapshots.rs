@@ -26,11 +26,11 @@ pub struct Kept {
 /// # Panics
 ///
 /// If called in an async context, because it blocks on the WAL's lock.
-#[must_use = "the log is kept as long as this is"]
+#[must_use = "the WAL is retained only while this guard is held"]
 pub fn keep(log: &LockedWal) -> Kept {
     let from = log.blocking_lock().first_index();
     KEPT.lock().push((address(log), from));
-    log::debug!("The log is kept from {from} for a snapshot");
+    log::debug!("Retaining the WAL from entry {from} for a snapshot");
     Kept {
         log: Arc::clone(log),
         from,

@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const AGAIN: &str = "The copies of this shard changed while it was written to";
 
 /// The error for a write that timed out waiting for Raft. It does not indicate a further replica failure.
-const UNDECIDED: &str = "The cluster did not decide whether those are dead who do not answer";
+const UNDECIDED: &str = "Timed out waiting for consensus to deactivate failed replicas";
 
 /// Whether the write has to be sent again because the replicas have changed.
 pub(super) fn is_again(error: &CollectionError) -> bool {
@@ -67,7 +67,7 @@ impl ShardReplicaSet {
 
     fn undecided(&self, peers: &[PeerId]) -> CollectionError {
         CollectionError::service_error(format!(
-            "{UNDECIDED}: peers {peers:?}, which hold shard {}:{}, within {DECISION:?}. Consistency of this update is not \
+            "{UNDECIDED} on peers {peers:?} (shard {}:{}, timeout {DECISION:?}). Consistency of this update is not \
              guaranteed. Please retry",
             self.collection_id, self.shard_id,
         ))

@@ -103,7 +103,7 @@ pub async fn until_replaced<T, E: From<CollectionError>>(
     tokio::select! {
         result = download => result,
         true = replaced => {
-            let why = format!("A later transfer has begun to fill shard {collection}:{shard}");
+            let why = format!("A newer transfer into shard {collection}:{shard} has started");
             Err(CollectionError::pre_condition_failed(why).into())
         }
     }

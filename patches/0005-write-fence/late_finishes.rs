@@ -65,7 +65,7 @@ fn may_have_begun_again<S: Storage>(
     // Compacted entries cannot be inspected, so assume that they restarted the transfer.
     let again = since.map_or(true, |entries| entries.iter().any(begins));
     if again {
-        log::info!("Not finishing transfer {:?} of {collection}: it may have begun again", transfer.key());
+        log::info!("Not finishing transfer {:?} of {collection}: the transfer may have been restarted", transfer.key());
     }
     again
 }

@@ -48,7 +48,7 @@ pub async fn turn(
     };
     let refused = |why: &str| {
         CollectionError::pre_condition_failed(format!(
-            "Refused a change of shard {collection}:{shard}: {why}",
+            "Rejected an update to shard {collection}:{shard}: {why}",
         ))
     };
     let clock = clock.filter(|clock| !clock.force);
@@ -61,10 +61,10 @@ pub async fn turn(
     // `timeout` polls the lock first, so a freeze of this node does not by itself cause a rejection.
     let mut newest = tokio::time::timeout(PATIENCE, newest.lock_owned())
         .await
-        .map_err(|_| refused("what was sent earlier is still being applied"))?;
+        .map_err(|_| refused("an earlier request is still being applied"))?;
     let count = newest.entry(number.stream).or_default();
     if *count > number.count {
-        return Err(refused("what was sent after it has arrived"));
+        return Err(refused("a later request has already arrived"));
     }
     *count = number.count;
     Ok(Some(newest))

@@ -62,7 +62,7 @@ impl TransportChannelPool {
                         self.drop_channel(uri, channel).await;
                     }
                     return Status::deadline_exceeded(format!(
-                        "{uri} has answered nothing for {} ms",
+                        "{uri} has not responded for {} ms",
                         PATIENCE.as_millis(),
                     ));
                 }

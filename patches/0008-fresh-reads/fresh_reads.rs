@@ -63,8 +63,8 @@ pub async fn prove() -> CollectionResult<()> {
         return Ok(());
     }
     Err(CollectionError::shard_unavailable(format!(
-        "Raft has not confirmed within {PATIENCE:?} that this node is up to date, which {VARIABLE} asks for. \
-         Please retry, through another node if there is one",
+        "Raft did not confirm within {PATIENCE:?} that this node is up to date, as required by {VARIABLE}. Please \
+         retry, on another node if possible",
     )))
 }
 
@@ -138,7 +138,7 @@ impl Proofs {
             }
             let answer = proof.wait_for(|proof| proof.good_for >= all);
             if timeout(ANSWER, answer).await.is_err() {
-                log::debug!("Raft has not said within {ANSWER:?} how far its log is, asking again");
+                log::debug!("Raft did not return a read index within {ANSWER:?}, retrying");
             }
         }
     }

@@ -23,7 +23,7 @@ fn parse(value: &str) -> anyhow::Result<WriteOrdering> {
     match value.trim().to_lowercase().as_str() {
         "" | "medium" => Ok(WriteOrdering::Medium),
         "weak" => Ok(WriteOrdering::Weak),
-        _ => anyhow::bail!("{VARIABLE} is {value:?}: set it to medium or weak"),
+        _ => anyhow::bail!("Invalid {VARIABLE} value {value:?}: set it to medium or weak"),
     }
 }
 

@@ -78,7 +78,7 @@ impl ForwardedWrites {
                 from.outcomes = from.outcomes.split_off(&ticket.oldest_open);
             }
             if ticket.serial < from.oldest_open {
-                return Err(CollectionError::cancelled("The sender has already answered this write"));
+                return Err(CollectionError::cancelled("The forwarding peer is no longer waiting for this write"));
             }
             Arc::clone(from.outcomes.entry(ticket.serial).or_default())
         };

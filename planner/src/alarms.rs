@@ -77,9 +77,9 @@ alarms! {
     ShardUnavailable = "shard_unavailable", Critical,
         "No reachable node has had an Active replica of a shard for two minutes.",
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
-        "Check the tasks that held a replica. Do not stop them: their disks may hold the last one.";
+        "Check the tasks that held a replica. Do not stop them: their disks may hold the last replica.";
     AddressOccupied = "address_occupied", Critical,
-        "A new task has had the address of a dead node with a shard's only replica for two minutes.",
+        "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica.",
         "Qdrant does not let a peer join at the address of a peer that still holds replicas.",
         "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
@@ -88,7 +88,7 @@ alarms! {
         "Read the end of the alarm message: it states whether quorum recovery starts automatically and what blocks it.";
     QuorumRecovery = "quorum_recovery", Critical,
         "Quorum was lost, and the surviving nodes are forming a new generation with their data.",
-        "The cluster returns within seconds. The latest changes to collections, aliases and indexes may be missing.",
+        "The cluster recovers within seconds. The latest changes to collections, aliases and indexes may be missing.",
         "Check that the collections and aliases match what your applications created.";
     QuorumRecoveryStuck = "quorum_recovery_stuck", Critical,
         "Quorum recovery has stalled: a task is waiting for a generation that has not formed.",
@@ -115,7 +115,7 @@ alarms! {
         "The task does not use the store for records or backups.",
         "Give each service its own store with ENTRYPOINT_STORE.";
     ClustersContradict = "clusters_contradict", Critical,
-        "Possible split brain: nodes, or nodes and the store, report conflicting generations.",
+        "Possible split brain: nodes disagree with each other or with the store about the cluster generation.",
         "The task takes no action and leaves all data untouched.",
         "Determine which cluster is the correct one, and stop the other.";
     NodeUnreadable = "node_unreadable", Critical,
@@ -173,7 +173,8 @@ alarms! {
     KeyRefused = "key_refused", Critical,
         "This task's Qdrant rejects the entrypoint's API key.",
         "The task is not ready and cannot be repaired.",
-        "Run `entrypoint check-config` and give both the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md).";
+        "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new tasks of a \
+         rolling update raise this alarm, the TLS setting was changed (docs/configuration.md).";
     QdrantRestarts = "qdrant_restarts", Critical,
         "Qdrant is in a crash loop: it has exited five times in a row.",
         "This node's replicas are unavailable.",
@@ -187,7 +188,7 @@ alarms! {
         "Reads and writes continue, but another failure may cause an outage or data loss.",
         "None while a repair is in progress. The status page shows what the repair is waiting for.";
     CopiesDiverged = "copies_diverged", Critical,
-        "The Active replicas of a shard differ in their clocks or points.",
+        "The Active replicas of a shard differ in their logical clocks or points.",
         "Reads return different results depending on the node.",
         "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md).";
     RepairBlind = "repair_blind", Critical,

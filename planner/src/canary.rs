@@ -61,7 +61,7 @@ pub enum CanaryPause {
     #[display("only the leader runs the canary")]
     NotController,
     /// The last Raft write failed, or its result is unknown.
-    #[display("cannot confirm that Raft commits")]
+    #[display("cannot confirm that Raft is committing entries")]
     NoCommits,
     /// A backup is being restored.
     #[display("a backup is being restored")]
@@ -119,10 +119,10 @@ pub struct Leftover<'a> {
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum KeepCollection {
     /// The name does not have the canary format.
-    #[display("its name is not a canary name")]
+    #[display("its name does not match the naming pattern of canary collections")]
     Name,
     /// The cluster metadata does not list the collection as a canary.
-    #[display("it is not recorded as a canary")]
+    #[display("the cluster metadata does not list it as a canary collection")]
     Record,
     /// The collection has more points than a canary writes, or the count is unknown.
     #[display("it may hold points that the canary did not write")]

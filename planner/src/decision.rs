@@ -246,7 +246,8 @@ impl fmt::Display for NotReady {
             Self::NotMember => f.write_str("this task is not a member of the cluster"),
             Self::Qdrant => f.write_str("Qdrant on this task is not ready"),
             Self::Unconfirmed => f.write_str(
-                "Qdrant on this task is not yet confirmed to be healthy and to match the leader's replica states",
+                "this task has not yet confirmed that its Qdrant is healthy and has the same replica states as the \
+                 leader",
             ),
             Self::Learner => f.write_str("Qdrant on this task is not a Raft voter yet"),
             Self::NotAdmitted(grant) => {

@@ -170,13 +170,13 @@ pub fn may_form(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refuse
     };
     let formed = store.formed().map(|formed| &formed.generation);
     if formed != previous {
-        return refuse("the highest formed generation is not the one this task's claim follows");
+        return refuse("this task's claim is not based on the highest formed generation");
     }
     match store.undecided() {
         Some((number, entry)) if number == claim.number && entry.claim.token == claim.token => {
             Ok(())
         }
-        _ => refuse("this task's claim is not the open claim"),
+        _ => refuse("the pending claim in the store is not this task's"),
     }
 }
 
@@ -217,7 +217,7 @@ pub fn may_end(
         return refuse("this task is not a full member, or is taking part in a quorum recovery");
     }
     if label.restore {
-        return refuse("a restore is not known to have finished");
+        return refuse("cannot confirm that the restore has finished");
     }
     if disk.peer_id != Some(alone.peer) {
         return refuse("Qdrant reported a different peer id than the one on this disk");
@@ -274,10 +274,10 @@ pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Res
     }
     let label = label_of(disk)?;
     let Some(mark) = &label.recovery_claim else {
-        return refuse("this disk's label has no claim to recover the quorum");
+        return refuse("the data label on this disk has no quorum recovery claim");
     };
     if label.stage != Stage::Member || !disk.collections {
-        return refuse("this disk does not hold a member's collections");
+        return refuse("this disk holds no collections of a cluster member");
     }
     if disk
         .peer_id
@@ -345,7 +345,7 @@ pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -
 /// generation again.
 pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
-        return refuse("this disk's label has no claim to recover the quorum");
+        return refuse("the data label on this disk has no quorum recovery claim");
     };
     if mark.begun {
         return refuse("the Raft state may already have been reset");
@@ -359,7 +359,7 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
         Some(entry) if entry.outcome.is_some() && entry.formed(mark.claim.number).is_none() => {
             Ok(())
         }
-        _ => refuse("this task's claim may still be formed"),
+        _ => refuse("this task's claim may still succeed"),
     }
 }
 
@@ -378,7 +378,7 @@ pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Re
         Some(entry) if entry.outcome.is_some() && entry.formed(held.claim.number).is_none() => {
             Ok(())
         }
-        _ => refuse("the claim for which Qdrant was stopped may still be formed"),
+        _ => refuse("the claim for which Qdrant was stopped may still succeed"),
     }
 }
 

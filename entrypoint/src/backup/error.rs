@@ -59,7 +59,8 @@ pub enum FileError {
     /// The file already exists: this task was restarted during the backup, or an earlier attempt that hung has
     /// completed.
     #[error(
-        "backup file {path} already exists and is not overwritten; it is used only if it has a part record"
+        "backup file {path} already exists and is not overwritten; it is used only if its upload was recorded as \
+         complete"
     )]
     AlreadyExists {
         /// The file's path in the store.
@@ -113,7 +114,7 @@ pub enum FileError {
     },
     /// The operation was not started, because the limit of concurrent files is reached.
     #[error(
-        "cannot start I/O on backup file {path}: concurrency limit reached, {by} is still in progress"
+        "cannot start I/O on backup file {path}: concurrency limit reached while I/O on {by} is still in progress"
     )]
     Occupied {
         /// The backup file whose I/O was not started.

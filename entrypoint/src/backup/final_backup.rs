@@ -236,7 +236,7 @@ impl FinalBackup {
             let (took, left) = (took.as_secs(), self.left.as_secs());
             tracing::warn!(
                 event = events::FINAL_BACKUP_TIGHT,
-                "The final backup may not finish in time: the newest backup took {took} s, and {left} s are left"
+                "The final backup may not finish in time: the newest backup took {took} s, and only {left} s remain"
             );
         }
     }

@@ -150,7 +150,7 @@ impl BackupStore {
             }
             if self.hangs() {
                 unread.push(
-                    "the store is not responding, so the remaining part records were not read"
+                    "the store is not responding, so the remaining shard upload records were not read"
                         .to_owned(),
                 );
                 break;

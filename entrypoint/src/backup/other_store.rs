@@ -140,11 +140,11 @@ impl OtherStore {
         let why = match exists.await {
             Ok(true) => return Ok(()),
             Ok(false) => {
-                "its backup repository restic/ is missing; use a complete copy of the store"
+                "the source store has no backup repository (restic/); use a complete copy of the store"
             }
             Err(error) if error.is_wrong_password() => {
-                "no configured password opens its backup repository; set ENTRYPOINT_RESTORE_PASSWORD on every \
-                 task to that cluster's ENTRYPOINT_BACKUP_PASSWORD"
+                "no configured password opens the backup repository in the source store; set \
+                 ENTRYPOINT_RESTORE_PASSWORD on every task to the source cluster's ENTRYPOINT_BACKUP_PASSWORD"
             }
             Err(error) => return Err(Refusal::Unread(chain(&error))),
         };

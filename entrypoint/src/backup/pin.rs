@@ -105,7 +105,7 @@ async fn ensure_ours(backup_store: &BackupStore, ours: &StoreId, backup: BackupI
     let folder = backup_store.folder(backup).await;
     match known_backup(&folder, ours, "").state {
         BackupState::Made(_) | BackupState::Unfinished { .. } => Ok(()),
-        BackupState::Bare => Err(anyhow!("backup {backup} is an empty folder")),
+        BackupState::Bare => Err(anyhow!("backup {backup} is an empty directory")),
         BackupState::Foreign(why) => Err(anyhow!(
             "backup {backup} is not a valid backup of this cluster: {why:#}"
         )),

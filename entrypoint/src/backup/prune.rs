@@ -28,7 +28,7 @@ use crate::store::StoreError;
 
 /// The number of files listed at a time. Listing is slow, because each file's size is a separate request.
 const BATCH: usize = 500;
-const PINNED: &str = "it has been pinned, or its pin cannot be read";
+const PINNED: &str = "the backup has been pinned, or its pin cannot be read";
 /// The maximum number of kept backups that are cleaned of leftovers in one pass.
 const MAX_SWEPT_PER_PASS: usize = 4;
 
@@ -84,7 +84,7 @@ impl Pruner {
                 Ok(doubted) => doubted,
                 Err(error) => {
                     return vec![format!(
-                        "Retention is skipped, because restic/doubted/ cannot be listed: {}",
+                        "Skipping the deletion of expired backups: cannot list restic/doubted/: {}",
                         chain(&error)
                     )];
                 }
@@ -93,8 +93,8 @@ impl Pruner {
                 postpone_for_suspects(&self.settings, &mut decisions, &doubted, checked_packs);
             if postponed > 0 {
                 problems.push(format!(
-                    "Retention keeps {postponed} expired backups until verification has found the backups \
-                     that need the packs in restic/doubted/; if this lasts, check ENTRYPOINT_BACKUP_VERIFY \
+                    "Keeping {postponed} expired backups until verification determines which backups depend on the \
+                     suspect pack files listed in restic/doubted/; if this persists, check ENTRYPOINT_BACKUP_VERIFY \
                      and `proof.waits` in the log"
                 ));
             }
@@ -233,7 +233,7 @@ impl Pruner {
                     && (complete || deletion_rank(*entry) < IDENTIFYING_RANK)
             });
             if entries.is_empty() && !complete {
-                bail!("its folder holds more than {BATCH} unrecognised files");
+                bail!("the backup's directory contains more than {BATCH} unrecognised files");
             }
             entries.sort_by_key(|entry| (deletion_rank(*entry), *entry));
             for entry in entries {
@@ -315,6 +315,8 @@ fn ensure_deletable(decided: &KnownBackup, now: &KnownBackup) -> Result<()> {
     };
     match same && marks(decided) == marks(now) && !now.pinned && !now.restoring {
         true => Ok(()),
-        false => Err(anyhow!("it has changed since the retention decision")),
+        false => Err(anyhow!(
+            "the backup has changed since it was selected for deletion"
+        )),
     }
 }

@@ -329,7 +329,8 @@ impl BackupRun<'_> {
         for key in &promoted {
             tracing::info!(
                 event = events::BACKUP_WAITS,
-                "Backups omit shard key {key} of collection {name} until replicate_points has filled it"
+                "Backups omit shard key {key} of collection {name} until replicate_points has finished copying points \
+                 into it"
             );
         }
         let complete = catalog.seen().iter().filter_map(|backup| {
@@ -345,7 +346,7 @@ impl BackupRun<'_> {
         };
         let manifest = self.backup_store.manifest(newest);
         let RecordRead::Good(manifest) = manifest.await else {
-            bail!("a shard key is being filled, and backup {newest} cannot be read");
+            bail!("points are being copied into a shard key, and backup {newest} cannot be read");
         };
         let before = manifest
             .collections

@@ -77,7 +77,7 @@ pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, P
 #[derive(Debug, thiserror::Error)]
 enum NotServed {
     #[error(
-        "this is not the path of a shard's file in a backup, like /v1/sets/20260228T091500Z/c000/s0-8172635.shard"
+        "invalid backup file path; expected a path like /v1/sets/20260228T091500Z/c000/s0-8172635.shard"
     )]
     Name,
     #[error("backup {backup} is being deleted: {why}")]

@@ -63,7 +63,7 @@ async fn store_of_job(
         .and_then(|job| store_to_serve(job, token, backup));
     let source = source.ok_or_else(|| {
         RequestError::NotFound(format!(
-            "No running restore {token} reads backup {backup} from another store"
+            "Restore {token} is not running, or does not read backup {backup} from another store"
         ))
     })?;
     let store = sources.open(&source.url)?;

@@ -119,11 +119,16 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
         let (from, present) = (&piece.from, piece.subject());
         let then = match &piece.then {
             NameChange::Nothing => String::new(),
-            NameChange::Name => format!("; then {present} becomes an alias of it"),
-            NameChange::Switch => format!("; then the aliases of {present} point to it"),
+            NameChange::Name => {
+                format!("; then {present} becomes an alias of the restored collection")
+            }
+            NameChange::Switch => {
+                format!("; then the aliases of {present} are switched to the restored collection")
+            }
             NameChange::Replace { .. } => {
                 format!(
-                    "; then the collection {present} is DELETED and its name becomes an alias of it"
+                    "; then the collection {present} is DELETED and its name becomes an alias of the restored \
+                     collection"
                 )
             }
         };

@@ -29,7 +29,7 @@ impl QdrantSettings {
             return None;
         }
         let second = match &self.alt_api_key {
-            Some(_) => "is accepted only with them, because an alternate key is set",
+            Some(_) => "is accepted only with the quotation marks, because an alternate key is set",
             None => "is accepted with and without them",
         };
         let meant = Secret::new(meant);

@@ -94,8 +94,8 @@ variables! {
     dns_timeout: Duration = DNS_TIMEOUT var("ENTRYPOINT_DNS_TIMEOUT", Group::Seldom, || ms(1_000),
         "The timeout of a DNS query.");
     dns_settle: Duration = DNS_SETTLE var("ENTRYPOINT_DNS_SETTLE", Group::Seldom, || ms(20_000),
-        "How long the store must stay empty and the DNS answers unchanged before a task that DNS does not list \
-        bootstraps a cluster.");
+        "How long a task that is not listed in DNS waits before it bootstraps a cluster. The store must stay empty and \
+        the DNS answers unchanged for that time.");
 
     store: StoreUrl = STORE var("ENTRYPOINT_STORE", Group::First,
         || StoreUrl::Directory(PathBuf::from("/qdrant/snapshots/.cluster")),
@@ -116,7 +116,8 @@ variables! {
     keep_monthly: u32 = KEEP_MONTHLY var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", Group::Usual, || 12,
         "The number of monthly backups to retain.");
     backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", Group::Usual, || BackupFormat::Restic,
-        "`restic` reads and writes only changed data. `archives` copies every shard in full, as the first release does.");
+        "`restic` reads and writes only changed data. `archives` copies every shard in full, as the first release \
+         did.");
     backup_password: Option<Secret> = BACKUP_PASSWORD Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD",
         "Encrypts the restic repository. Backups cannot be restored without it.") };
     backup_password_file: Option<PathBuf> =
@@ -124,7 +125,8 @@ variables! {
         "A file that contains the backup password, as an alternative to the variable.");
     backup_password_previous: Option<Secret> =
         BACKUP_PASSWORD_PREVIOUS Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
-        "The previous password, during a [password change](security.md#change-the-backup-password). It stops working with the first restic backup after this variable is removed.") };
+        "The previous password, during a [password change](security.md#change-the-backup-password). After this \
+         variable is removed, the next restic backup revokes that password.") };
     verification: Period =
         BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", Group::Usual, || Period::Every(Duration::from_secs(60)),
         "The interval between [backup verifications](backups.md#verification).");
@@ -173,10 +175,11 @@ variables! {
         "The backup password of another cluster, for `entrypoint restore --from`. This cluster's password and the default are tried too.") };
     restore_password_file: Option<PathBuf> =
         RESTORE_PASSWORD_FILE var("ENTRYPOINT_RESTORE_PASSWORD_FILE", Group::Usual, || None,
-        "A file that holds that password instead.");
+        "A file that contains the other cluster's backup password, as an alternative to the variable.");
     min_replication_factor: MinReplicationFactor = COPIES settled("ENTRYPOINT_REPLICATION_FACTOR", Group::Usual, || MinReplicationFactor::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
-        "The minimum replication factor, capped at the number of tasks. Collections with a lower factor are raised to it, unless this is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
+        "The minimum replication factor, capped at the number of tasks. The controller raises lower factors to this \
+         value, unless it is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", Group::Usual, || ms(20_000),
         "How long a peer must be unreachable to be [considered dead](architecture.md#dead-and-hung-peers).");
     lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", Group::Usual, || ms(900_000),
@@ -190,8 +193,9 @@ variables! {
         balancer's deregistration delay plus the stop timeout.");
     divergence_interval: Duration = DIVERGENCE_INTERVAL var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Seldom,
         || ms(300_000),
-        "The interval between comparisons of a shard's replicas, by clocks and by content; at most 30s while they \
-        differ. A lagging or outvoted replica is repaired; points without a majority raise an alarm.");
+        "The interval between comparisons of a shard's replicas, by logical clocks and by content; at most 30s while \
+        they differ. A replica that lags or disagrees with the majority is repaired; points with no majority value \
+        raise an alarm.");
 
     canary: Period = CANARY var("ENTRYPOINT_CANARY", Group::Usual,
         || Period::Every(Duration::from_secs(300)),
@@ -225,7 +229,7 @@ variables! {
         "Whether a task that holds data requests ECS task protection against deployments and scale-in. \
         `auto` enables it if `ECS_AGENT_URI` is set.");
     protection_minutes: u32 = PROTECTION_MINUTES var("ENTRYPOINT_PROTECTION_MINUTES", Group::Seldom, || 10,
-        "The duration of each task protection request. Protection is renewed after a third of it.");
+        "The duration of each task protection request. Protection is renewed after a third of this time.");
     agent_uri: Option<url::Url> = AGENT_URI var("ECS_AGENT_URI", Group::Ecs, || None,
         "The ECS agent's task protection endpoint. ECS sets it in every container; do not set it yourself.");
     ecs_api: Auto = ECS_API var("ENTRYPOINT_ECS_API", Group::Seldom, || Auto::Auto,
@@ -284,7 +288,7 @@ variables! {
     http_port: u16 = QDRANT_HTTP_PORT var("QDRANT__SERVICE__HTTP_PORT", Group::Qdrant, || 6333,
         "The port of Qdrant's REST API, which the entrypoint uses to monitor it.");
     grpc_port: u16 = QDRANT_GRPC_PORT var("QDRANT__SERVICE__GRPC_PORT", Group::Qdrant, || 6334,
-        "The port of Qdrant's gRPC API. Read only to detect port conflicts.");
+        "The port of Qdrant's gRPC API. The entrypoint uses it only to detect port conflicts.");
     p2p_port: u16 = QDRANT_P2P_PORT var("QDRANT__CLUSTER__P2P__PORT", Group::Qdrant, || 6335,
         "The peer-to-peer port, which is part of this peer's URI.");
     storage_path: PathBuf = QDRANT_STORAGE_PATH var("QDRANT__STORAGE__STORAGE_PATH", Group::Qdrant,
@@ -292,11 +296,12 @@ variables! {
         "The data directory; the entrypoint keeps its own records in .entrypoint inside it.");
     snapshots_path: PathBuf = QDRANT_SNAPSHOTS_PATH var("QDRANT__STORAGE__SNAPSHOTS_PATH", Group::Qdrant,
         || PathBuf::from("./snapshots"),
-        "The directory for Qdrant's snapshots, which tasks may share. Read only to detect overlapping \
-        directories.");
+        "The directory for Qdrant's snapshots, which tasks may share. The entrypoint uses it only to detect \
+        overlapping directories.");
     temp_path: Option<PathBuf> = QDRANT_TEMP_PATH derived("QDRANT__STORAGE__TEMP_PATH", Group::Qdrant,
         "set by the entrypoint, see below",
-        "The task's private directory for temporary files. Read only to detect overlapping directories.");
+        "The task's private directory for temporary files. The entrypoint uses it only to detect overlapping \
+         directories.");
     replication_factor: Option<u32> = QDRANT_REPLICATION_FACTOR derived(
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", Group::Qdrant,
         "set by the entrypoint, see below",
@@ -310,8 +315,8 @@ variables! {
         "TLS between peers.");
     url_recovery: bool = QDRANT_URL_RECOVERY var("QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY", Group::Qdrant,
         || true,
-        "Whether Qdrant may fetch snapshots from URLs. Disaster recovery requires it, so tasks that start with a \
-        restore override false until they are replaced.");
+        "Whether Qdrant may fetch snapshots from URLs. Disaster recovery requires it, so tasks that start during one \
+        enable it even if it is set to false, until they are replaced.");
     read_only_api_key: Option<Secret> = QDRANT_READ_ONLY_KEY key("QDRANT__SERVICE__READ_ONLY_API_KEY",
         "A read-only API key, which also grants access to the status page and /metrics. It requires a read-write \
         key as well, without which the cluster cannot form.");

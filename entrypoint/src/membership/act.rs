@@ -54,7 +54,7 @@ pub(crate) enum ActError {
     /// The safety check just before an irreversible step failed.
     #[error("refused by a safety check: {0}")]
     Refused(Refused),
-    #[error("the store was just taken by service {0:?}; each service needs its own store")]
+    #[error("the store was just initialized by service {0:?}; each service needs its own store")]
     Taken(String),
 }
 

@@ -29,11 +29,13 @@ const EFFECTS_IF_MISSING: [(&str, &str); 18] = [
     ),
     (
         "durable-snapshot-paths",
-        "Qdrant's snapshot API reports snapshots before they are on stable storage, and two nodes that share a directory can overwrite each other's; the entrypoint's backups are not affected",
+        "Qdrant's snapshot API reports snapshots before they are on stable storage, and two nodes that share a \
+         directory can overwrite each other's snapshots; the entrypoint's backups are not affected",
     ),
     (
         "whole-snapshots",
-        "collection snapshots from Qdrant's API miss points that are acknowledged while they are created; the entrypoint's backups are not affected",
+        "collection snapshots from Qdrant's API miss writes that are acknowledged while the snapshot is being created; \
+         the entrypoint's backups are not affected",
     ),
     (
         "wide-snapshot-streams",
@@ -74,7 +76,8 @@ const EFFECTS_IF_MISSING: [(&str, &str); 18] = [
     ),
     (
         "ordered-writes",
-        "concurrent writes to one point leave its replicas different until content verification repairs them, unless clients set ordering=medium",
+        "concurrent writes to one point leave its replicas inconsistent until content verification repairs them, \
+         unless clients set ordering=medium",
     ),
     (
         "same-layout",

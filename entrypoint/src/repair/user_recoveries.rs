@@ -42,7 +42,9 @@ impl UserRecoveries {
                     self.0.insert(peer, running.collect());
                 }
                 Err(why) => {
-                    tracing::debug!("Snapshot recoveries of peer {peer} are unknown: {why:#}")
+                    tracing::debug!(
+                        "Cannot determine which snapshot recoveries are running on peer {peer}: {why:#}"
+                    )
                 }
             }
         }

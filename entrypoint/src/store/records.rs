@@ -35,7 +35,8 @@ pub(crate) enum StoreRecordError {
     Pending(String),
     /// The store lists the record, but reading it returns "not found".
     #[error(
-        "{0} is listed but cannot be read, which S3 can cause for a few minutes after versioning is enabled; decisions that depend on the store are on hold until it is readable"
+        "{0} is listed but cannot be read, which can happen on S3 for a few minutes after versioning is enabled; \
+         decisions that depend on the store are on hold until it is readable"
     )]
     Unseen(String),
     /// The record is corrupt or has a format that this version cannot read.

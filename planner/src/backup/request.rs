@@ -88,7 +88,7 @@ pub enum RequestWaits {
     #[display("{_0}")]
     Hold(HoldReason),
     /// The backup ID would be in the future, because another task's clock is or was ahead.
-    #[display("its backup ID {_0} is in the future by this task's clock")]
+    #[display("the backup ID {_0} is in the future according to this task's clock")]
     Early(BackupId),
 }
 

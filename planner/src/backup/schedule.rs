@@ -334,8 +334,8 @@ impl fmt::Display for ClockError {
         match self {
             Self::Behind { newest, .. } => write!(
                 f,
-                "the newest backup, {newest}, is dated later than this task's clock, so no scheduled backup runs \
-                 until then; correct the clock or, if that backup has the wrong date, delete its folder"
+                "the newest backup, {newest}, is dated later than this task's clock, so no scheduled backup runs until \
+                 then; correct the clock or, if that backup has the wrong date, delete its directory"
             ),
             Self::Ahead { newest, .. } => write!(
                 f,

@@ -199,7 +199,9 @@ impl fmt::Display for Alarm {
             ),
             Self::StoppedForClaim { task, number, why } => write!(
                 f,
-                "Qdrant is stopped for task {task}'s claim to generation {number}, whose outcome is unknown ({why}); restore access to the store and to that task; a claim that is no longer in any store can never be formed"
+                "Qdrant is stopped because task {task} claimed generation {number} and the outcome is unknown ({why}); \
+                 restore access to the store and to that task; if the claim is no longer in any store, that generation \
+                 can never be formed"
             ),
             Self::SurvivorsWait { generation, why } => write!(
                 f,
@@ -218,7 +220,8 @@ impl fmt::Display for Alarm {
             ),
             Self::Unhealthy(fault) => write!(
                 f,
-                "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the task has repaired it"
+                "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the entrypoint \
+                 has repaired Qdrant"
             ),
             Self::FoundingFails(what) => write!(
                 f,

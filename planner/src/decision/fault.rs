@@ -9,7 +9,7 @@ pub enum Fault {
     #[display("it is in recovery mode and has loaded no shards")]
     RecoveryMode,
     /// Qdrant does not apply the Raft entries after this index.
-    #[display("it has stopped applying Raft entries at {_0}")]
+    #[display("it has stopped applying Raft entries at index {_0}")]
     Stalled(u64),
     /// This node's replica states differ from the majority's.
     #[display("its replica states differ from those of the majority of nodes")]

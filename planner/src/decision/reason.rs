@@ -139,7 +139,8 @@ impl fmt::Display for Reason {
             ),
             Self::CleanShutdown(backup) => write!(
                 f,
-                "this disk's generation shut down with final backup {backup}; its data can only be used in a new generation"
+                "the generation that this disk belongs to shut down with final backup {backup}; the data can only be \
+                 used in a new generation"
             ),
             Self::DnsNotSettled(what) => write!(f, "waiting for DNS to settle: {what}"),
             Self::NotEmpty(address, what) => write!(f, "the task at {address} may hold data: {what}"),
@@ -150,7 +151,7 @@ impl fmt::Display for Reason {
                 )
             }
             Self::StoreUnknown(why) => write!(f, "the store cannot be read: {why}"),
-            Self::StoreUnclear(why) => write!(f, "the state of the store is inconclusive: {why}"),
+            Self::StoreUnclear(why) => write!(f, "cannot determine the state of the store: {why}"),
             Self::OthersFirst(why) => {
                 write!(
                     f,
@@ -191,7 +192,7 @@ impl fmt::Display for Reason {
                 others(f, grant.as_ref())
             }
             Self::OrdersUnknown => {
-                f.write_str("cannot read whether the controller permits this task to join")
+                f.write_str("cannot determine whether the controller permits this task to join")
             }
             Self::NobodyLeads => f.write_str("members are reachable, but there is no leader yet"),
             Self::Learner => f.write_str("Qdrant has joined but is not a voter yet"),
@@ -229,7 +230,8 @@ impl fmt::Display for Reason {
             ),
             Self::StoppedForClaim(task, number) => write!(
                 f,
-                "task {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until the claim is formed or abandoned"
+                "task {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until that \
+                 generation is formed or the claim is abandoned"
             ),
             Self::SurvivorsRun(tasks) => {
                 f.write_str("waiting for the other survivors to stop Qdrant:")?;

@@ -73,7 +73,8 @@ fn claims(
             .ok_or(Some(Reason::FounderAtWork(task, number)));
     }
     let Some(us) = seen.disk.peer_id else {
-        let what = "the disk of the shut-down generation has no peer id".to_owned();
+        let what =
+            "this disk belongs to a generation that was shut down, but has no peer id".to_owned();
         return Ok(fence(seen, Alarm::BrokenChain(what)));
     };
     let action = Action::ClaimRecovery {

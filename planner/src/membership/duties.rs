@@ -144,7 +144,7 @@ pub(crate) fn store_alarm(
         && identity.store_id != label.store_id
     {
         return Some(Alarm::ForeignStore(format!(
-            "its id is {}, but this cluster's is {}",
+            "the store's ID is {}, but this cluster expects {}",
             identity.store_id, label.store_id
         )));
     }

@@ -66,7 +66,7 @@ pub(crate) fn superseded(
             }
             _ => {
                 let what = format!(
-                    "a peer's generation {} does not follow {ours}",
+                    "a peer has generation {}, which is not a successor of {ours}",
                     higher.generation
                 );
                 fence(seen, Alarm::BrokenChain(what))

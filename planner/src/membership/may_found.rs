@@ -41,7 +41,7 @@ pub(crate) struct AllowedClaim {
 fn wanted_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
     match store.backups {
         None => {
-            let why = "it has not been checked for backups".to_owned();
+            let why = "the store has not been checked for backups yet".to_owned();
             Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)))
         }
         Some(true) if !adopts_store(settings, store) => Ok(ClaimMode::Restore),
@@ -134,7 +134,7 @@ pub(crate) fn may_found(
                 && !memory.silence.complete(settings)
             {
                 let why = format!(
-                    "its generation cannot commit, and the other members have been unreachable for {:.0} s",
+                    "its cluster cannot commit Raft entries, and the other members have been unreachable for {:.0} s",
                     memory.silence.lasted().as_secs_f64()
                 );
                 return Err(ClaimRefusal::not_yet(Reason::NotEmpty(address, why)));
@@ -239,14 +239,15 @@ pub(crate) fn foreign_store(settings: &Settings, store: &Store) -> Option<Alarm>
     let identity = store.identity.as_ref()?;
     if identity.service != settings.service {
         return Some(Alarm::ForeignStore(format!(
-            "it was created by service {:?}, but this is {:?}",
+            "the store was created by service {:?}, but this service is {:?}",
             identity.service, settings.service
         )));
     }
     let (its, ours) = other_stack(settings, store)?;
     (!settings.adopt_fresh).then(|| {
         Alarm::ForeignStore(format!(
-            "its cluster belongs to stack {its:?}, but this is {ours:?}; ENTRYPOINT_ADOPT_STORE=fresh takes it over and abandons its data"
+            "the store belongs to stack {its:?}, but this stack is {ours:?}; ENTRYPOINT_ADOPT_STORE=fresh takes over \
+             the store and abandons its data"
         ))
     })
 }

@@ -244,7 +244,7 @@ fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &Tas
     // Abandoning is safe whichever generation the claim follows, because an unformed claim has served no clients.
     if memory.claim.expired(settings) {
         let why = format!(
-            "its lease has not been renewed for {} s",
+            "the claim's lease has not been renewed for {} s",
             settings.claim_timeout.as_secs_f64()
         );
         return Decision::act(

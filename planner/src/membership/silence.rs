@@ -91,7 +91,9 @@ impl Silence {
             .find(|(task, heartbeat)| self.heartbeats.get(*task) != Some(*heartbeat));
         let hindrance = match (step, moved) {
             (None, _) => Some("this task was paused".to_owned()),
-            _ if watched.subject != self.subject => Some("the timer has just started".to_owned()),
+            _ if watched.subject != self.subject => {
+                Some("the loss timeout has just started".to_owned())
+            }
             (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
             _ if !watched.own_heartbeat_seen => {
                 Some("this task's heartbeat was not read back".to_owned())

@@ -108,7 +108,7 @@ pub fn may_stop_task(
     let why = if seen.record.quarantined {
         "it holds quarantined data"
     } else if generation.is_some() && generation != ours {
-        "it belongs to an earlier generation, and may hold writes that this one lacks"
+        "it belongs to an earlier generation, and may hold writes that are missing from the current one"
     } else if !losses.known().is_some_and(BTreeSet::is_empty) {
         "it may hold the only replica of a lost shard"
     } else {
@@ -126,8 +126,8 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         }
     }
     let refuse = |why: String| Err(Refused(why));
-    if !*known("whether consensus commits", seen.commits)? {
-        return refuse("consensus does not commit".to_owned());
+    if !*known("whether Raft is committing entries", seen.commits)? {
+        return refuse("Raft is not committing entries".to_owned());
     }
     let Some(cluster_identity) = known("the current generation", seen.cluster_identity)? else {
         return refuse("the cluster metadata holds no cluster identity".to_owned());
@@ -166,7 +166,9 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         Probe::Unreachable => Ok(()),
         Probe::Task { report, .. } if report.task == *task => refuse("it is reachable".to_owned()),
         Probe::Task { .. } => Ok(()),
-        Probe::Inconclusive(why) => refuse(format!("something responds at its address: {why}")),
+        Probe::Inconclusive(why) => refuse(format!(
+            "an unidentified server responds at its address: {why}"
+        )),
         Probe::NotProbed(why) => refuse(format!("its address could not be probed: {why}")),
     }
 }

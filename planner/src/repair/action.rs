@@ -305,7 +305,7 @@ impl fmt::Display for RepairAction {
                 write!(f, "re-enable task protection for task {}", leaving.task.0)
             }
             Self::EndDrain(leaving) => {
-                write!(f, "clear the drain order for task {}", leaving.task.0)
+                write!(f, "clear the drain request for task {}", leaving.task.0)
             }
             Self::RaiseFactor { collection, factor } => {
                 write!(
@@ -378,13 +378,13 @@ impl fmt::Display for Purpose {
             Self::NotEnded(lasted) => {
                 write!(f, "ECS has not stopped the drained task in {} s", lasted.as_secs())
             }
-            Self::Used => f.write_str("the task has used it"),
-            Self::OutOfPlace => f.write_str("it no longer applies to the task"),
+            Self::Used => f.write_str("the task has used the permission"),
+            Self::OutOfPlace => f.write_str("the permission no longer applies to the task"),
             Self::OutOfSight(lasted) => {
                 write!(f, "the task has not been seen for {} s", lasted.as_secs())
             }
             Self::Unused(lasted) => {
-                write!(f, "the task has not used it in {} s", lasted.as_secs())
+                write!(f, "the task has not used the permission in {} s", lasted.as_secs())
             }
         }
     }

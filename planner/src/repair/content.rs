@@ -370,8 +370,8 @@ impl fmt::Display for Tally {
         let undecided =
             (self.undecided.count > 0).then(|| format!("no majority on {}", self.undecided));
         let outvoted = self.outvoted.iter();
-        let outvoted =
-            outvoted.map(|(peer, points)| format!("peer {peer} is outvoted on {points}"));
+        let outvoted = outvoted
+            .map(|(peer, points)| format!("peer {peer} disagrees with the majority on {points}"));
         f.write_str(
             &undecided
                 .into_iter()

@@ -216,7 +216,8 @@ impl fmt::Display for Waiting {
                 "rebalancing waits up to {} s for the replacement task",
                 left.as_secs()
             ),
-            Self::OrdersUnread(why) => write!(f, "task admission is suspended because the controller's orders cannot be read: {why}"),
+            Self::OrdersUnread(why) => write!(f, "new tasks are not admitted because the admission and drain state \
+                cannot be read from the cluster metadata: {why}"),
             Self::Granted(grant) => {
                 write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
             }

@@ -63,7 +63,7 @@ pub enum NoFinalBackup {
     #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
     Off,
     /// The controller is paused or in plan-only mode.
-    #[display("the controller is paused or in plan-only mode")]
+    #[display("the controller is paused or in dry-run mode")]
     Held,
     /// The restore into this generation is not known to have finished.
     #[display("a restore is unfinished, so its source backup is still the latest")]
@@ -76,7 +76,7 @@ pub enum NoFinalBackup {
     Empty,
     /// Another peer holds a replica, or was about to receive one.
     #[display(
-        "peer {_1} also has a replica of {_0}, and may have accepted writes that this task lacks"
+        "peer {_1} also has a replica of {_0}, and may have accepted writes that this task does not have"
     )]
     Elsewhere(ShardRef, PeerId),
     /// The stop timeout is used up.

@@ -79,17 +79,17 @@ pub enum HandOverHopeless {
 impl fmt::Display for HandOverHopeless {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPeer => f.write_str("this task runs no member of the cluster"),
+            Self::NoPeer => f.write_str("this task is not a member of the cluster"),
             Self::Alone => f.write_str("this is the only peer"),
             Self::NobodyAnswers => f.write_str("no other member is reachable"),
             Self::AllEnd => f.write_str("every other member is being stopped too"),
             Self::NoConsensus => f.write_str("the cluster has no leader or cannot commit"),
-            Self::Held => f.write_str("the controller is paused or in plan-only mode"),
+            Self::Held => f.write_str("the controller is paused or in dry-run mode"),
             Self::TooSlow => {
-                f.write_str("shards with their only replica here were not moved within half of the stop timeout")
+                f.write_str("shards whose only replica is on this task were not moved within half of the stop timeout")
             }
             Self::OnlyCopies(shards) => {
-                write!(f, "these shards have their only replica here and are not being moved:")?;
+                write!(f, "these shards have their only replica on this task and are not being moved:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
         }

@@ -97,7 +97,7 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
     assert_eq!(refused.fault, RecordFault::Newer(3));
     assert_eq!(
         refused.to_string(),
-        "sets/20260228T091500Z/manifest.json: the record has format 3, but this version reads only up to \
+        "sets/20260228T091500Z/manifest.json: the backup record has format 3, but this version reads only up to \
          format 2: use a newer image"
     );
     assert_eq!(

@@ -50,14 +50,18 @@ fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_r
         (
             &[],
             BTreeMap::from([(PeerId(1), Loads::new())]),
-            Some("no task has begun"),
+            Some("no task has started loading"),
         ),
         (
             &[],
             reports("old", LoadState::Loaded),
             Some("another backup"),
         ),
-        (&[], reports("new", unknown), Some("unknown result")),
+        (
+            &[],
+            reports("new", unknown),
+            Some("result of loading shard"),
+        ),
         (
             &[1, 2, 3],
             reports("new", LoadState::Loaded),

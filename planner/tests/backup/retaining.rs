@@ -95,8 +95,8 @@ fn tiers_keep_the_expected_backups_over_several_days() {
     assert_eq!(
         shown,
         [
-            "a: newest in the day from 2028-02-29T00:00:00Z",
-            "a: newest in the month from 2028-02-01T00:00:00Z"
+            "a: newest in the day starting 2028-02-29T00:00:00Z",
+            "a: newest in the month starting 2028-02-01T00:00:00Z"
         ]
     );
 }

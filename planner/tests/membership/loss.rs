@@ -114,7 +114,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     let mut scene = with_a_dead_member();
     scene.rounds(COMPLETE - 1);
     scene.record_formed(&formed(2, "two"));
-    waits(&scene.round(), "timer has just started");
+    waits(&scene.round(), "loss timeout has just started");
     waits(&scene.rounds(COMPLETE - 2), "generation 2 (two)");
     assert!(claims(&scene.round()));
 }

@@ -475,7 +475,7 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
     let decision = scene.round();
     waits(
         &decision,
-        "Qdrant stays stopped until the claim is formed or abandoned",
+        "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
     assert_eq!(decision.state, NodeState::HoldsData);
     assert_eq!(decision.recovery.rests_for, Some("two".into()));
@@ -483,7 +483,7 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
     let store = std::mem::replace(&mut scene.seen.store, unknown());
     waits(
         &scene.rounds(3),
-        "Qdrant stays stopped until the claim is formed or abandoned",
+        "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
     scene.seen.store = store;
     // Once the claim is abandoned, the member resumes.

@@ -92,7 +92,7 @@ fn whether_there_are_backups_must_be_known() {
     for mut scene in [Scene::lost(), Scene::empty()] {
         scene.store().backups = None;
         let decision = scene.rounds(COMPLETE * 2);
-        waits(&decision, "it has not been checked for backups");
+        waits(&decision, "the store has not been checked for backups yet");
     }
     let mut scene = claimant();
     scene.rounds(COMPLETE);

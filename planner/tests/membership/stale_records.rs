@@ -187,7 +187,7 @@ fn any_doubt_keeps_the_record() {
     refused("it hangs", |case| case.cluster_identity = unknown());
     refused("it hangs", |case| case.listed = unknown());
     refused("it hangs", |case| case.commits = unknown());
-    refused("does not commit", |case| {
+    refused("Raft is not committing", |case| {
         case.commits = Observed::Known(false)
     });
     refused("holds no cluster identity", |case| {
@@ -206,7 +206,7 @@ fn any_doubt_keeps_the_record() {
         case.store = Observed::Known(store);
     });
     refused("it is reachable", |case| case.there = answering("dead"));
-    refused("something responds at its address", |case| {
+    refused("an unidentified server responds at its address", |case| {
         case.there = Probe::Inconclusive("it refuses our API key with 401".to_owned());
     });
 }

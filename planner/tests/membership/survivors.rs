@@ -464,7 +464,7 @@ fn being_stopped_for_a_claim_survives_a_restart() {
     let decision = scene.rounds(9);
     waits(
         &decision,
-        "Qdrant stays stopped until the claim is formed or abandoned",
+        "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
     assert_eq!(decision.state, NodeState::HoldsData);
 }

@@ -110,7 +110,7 @@ fn few_outvoted_points_are_rewritten_and_many_replaced_from_a_replica_that_is_ne
     assert_eq!(verdict(few, &[]), Verdict::Rewrite(TWO));
     assert_eq!(
         tally(few, &[]).to_string(),
-        "peer 1 is outvoted on 2 points (0, 2); peer 2 is outvoted on 1 point (1)"
+        "peer 1 disagrees with the majority on 2 points (0, 2); peer 2 disagrees with the majority on 1 point (1)"
     );
     let tally = tally(&many(few), &[]);
     let points = Some(MissingData::Points);
@@ -171,7 +171,7 @@ fn marked_replicas_alone_cannot_outvote_another() {
 #[test]
 fn a_transfer_that_changed_nothing_is_not_repeated() {
     let Verdict::Replace(replaced) = verdict(&many(&[&[1, 1, 2]]), &[]) else {
-        panic!("peer 3 is outvoted");
+        panic!("peer 3 disagrees with the majority");
     };
     assert_eq!(
         tally(&many(&[&[1, 1, 3]]), &[]).verdict(&replaced),

@@ -57,7 +57,7 @@ async fn the_patch_prevents_an_accidental_bootstrap(lab: Lab) {
         let log = node.log();
         let refusals = log
             .lines()
-            .filter(|line| line.contains("refusing to found"));
+            .filter(|line| line.contains("refusing to bootstrap"));
         assert_eq!(refusals.count(), 1, "{log}");
         assert!(!spec.dir.join("storage/raft_state.json").exists());
         let told = spec.env("QDRANT_FOUNDER", "true").start();

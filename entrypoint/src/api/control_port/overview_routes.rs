@@ -95,7 +95,7 @@ pub(super) async fn overview(
         Some(Ok((_, theirs))) if theirs.is_object() => Json(theirs).into_response(),
         Some(answer) => {
             let why = match answer {
-                Ok((code, _)) => format!("the leader task returned {code}"),
+                Ok((code, _)) => format!("the leader task returned HTTP {code}"),
                 Err(why) => format!("the leader task is unreachable: {why:#}"),
             };
             if let Some(fields) = ours.as_object_mut() {

@@ -160,7 +160,7 @@ metrics! {
     REMOVED = "entrypoint_nodes_removed_total" Counter Controller []
         "Dead peers removed from Raft while this task was the leader";
     JOINED = "entrypoint_joined_total" Counter Task []
-        "Times that this task's Qdrant has joined a cluster since this process started";
+        "Number of times that this task's Qdrant has joined a cluster since this process started";
     SHARDS = "entrypoint_shards" Gauge Controller []
         "Shards in all collections whose state could be read";
     SHARDS_COMPLETE = "entrypoint_shards_complete" Gauge Controller []
@@ -176,7 +176,7 @@ metrics! {
     SHARDS_LOST = "entrypoint_shards_lost" Gauge Controller []
         "Unavailable shards that are recorded as lost";
     SHARDS_DIVERGED = "entrypoint_shards_diverged" Gauge Controller []
-        "Shards whose Active replicas differ in their clocks or points";
+        "Shards whose Active replicas differ in their logical clocks or points";
     COMPARISON_AGE = "entrypoint_shard_comparison_age_seconds" Gauge Controller []
         "Time since the last full content comparison of a replicated shard, by collection and shard; until this leader completes one, the time since it first saw the shard";
     COMPARED_POINTS = "entrypoint_compared_points_total" Counter Controller []
@@ -196,7 +196,7 @@ metrics! {
     RESTORING = "entrypoint_restoring" Gauge Controller []
         "1 while a restore is running or waiting";
     RESTORE_COLLECTIONS = "entrypoint_restore_collections" Gauge Controller []
-        "Collections in the current restore, by state: done, left";
+        "Collections in the current restore, by state: done (restored), left (remaining)";
 
     SET_AGE = "entrypoint_set_age_seconds" Gauge Controller [Seconds]
         "Time since the start of the latest complete backup, which is the current RPO";

@@ -112,7 +112,7 @@ impl CollectionRestore<'_> {
     pub(super) fn start_over(&self, uuid: &str, why: &str) -> StepError {
         self.context.mark_unusable(uuid);
         StepError::Transient(format!(
-            "the restore of {} starts over: {why}",
+            "restarting the restore of {} from the beginning: {why}",
             self.source.name
         ))
     }
@@ -248,7 +248,8 @@ impl CollectionRestore<'_> {
         match got == wanted {
             true => Ok(()),
             false => Err(StepError::Transient(format!(
-                "the shards of {name} got different ids than in the backup, so its files cannot be assigned"
+                "the shards of {name} got different ids than in the backup, so the backup files cannot be matched to \
+                 them"
             ))),
         }
     }
@@ -283,12 +284,12 @@ impl CollectionRestore<'_> {
                     before = Some((now, observed_at));
                     "its replicas keep moving".to_owned()
                 }
-                Ok(_) => "repair is moving replicas, or has not planned yet".to_owned(),
+                Ok(_) => "the controller is moving replicas, or has no repair plan yet".to_owned(),
                 Err(failed) => failed.into_message(),
             };
             if last_move.elapsed() > SETTLE {
                 return Err(StepError::Transient(format!(
-                    "the replicas of {name} are not placed: {why}"
+                    "replica placement for {name} has not finished: {why}"
                 )));
             }
             if self.context.repair_is_active() {

@@ -30,7 +30,7 @@ impl CollectionRestore<'_> {
                 // The next step resumes the collection once repair has replaced or moved the replicas.
                 Ok(view) if self.has_other_holders(&view, holders) => {
                     return Err(StepError::Transient(format!(
-                        "the replicas of {name} have moved, or a holder is dead"
+                        "the replicas of {name} have moved, or a peer that holds one is dead"
                     )));
                 }
                 Ok(view) => self.compare_once(&view, holders, uuid).await,
@@ -92,7 +92,8 @@ impl CollectionRestore<'_> {
                 }
                 Ok(Agreement::Differs { restored }) => tracing::warn!(
                     event = events::RESTORE_COUNTS,
-                    "Restored {restored} points into shard {shard} of {name}; it had {} before the backup and {} after it",
+                    "Restored {restored} points into shard {shard} of {name}; the original shard had {} points before \
+                     the backup and {} after it",
                     file.before.points,
                     file.after.points
                 ),

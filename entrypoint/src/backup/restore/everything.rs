@@ -116,7 +116,7 @@ impl Restore<'_, RestoreProgress> {
             DecisionEffect::Refused(why) => {
                 let by = &decision.by;
                 Err(StepError::Transient(format!(
-                    "cannot apply the restore request by {by}: {why}"
+                    "cannot apply the restore request from {by}: {why}"
                 )))
             }
             DecisionEffect::Accept => {

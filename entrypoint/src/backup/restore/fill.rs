@@ -95,7 +95,9 @@ impl RestoreContext {
             match response {
                 Ok(loads) => drop(reports.insert(peer, loads.unwrap_or_default())),
                 Err(error) => {
-                    tracing::debug!("Cannot read the replica loads of peer {peer}: {error:#}")
+                    tracing::debug!(
+                        "Cannot read the shard restore status from peer {peer}: {error:#}"
+                    )
                 }
             }
         }
@@ -118,7 +120,13 @@ impl CollectionRestore<'_> {
         let caller = match reports.values().all(Option::is_some) {
             true => Caller::Holder,
             false if self.resumed.is_none() => Caller::Controller,
-            false => return Err(self.start_over(uuid, "a holder runs an older version")),
+            false => {
+                return Err(self.start_over(
+                    uuid,
+                    "a task that holds one of the replicas runs an older entrypoint \
+                version",
+                ));
+            }
         };
         let mut pending = Vec::new();
         for file in &self.source.entry.files {
@@ -149,7 +157,7 @@ impl CollectionRestore<'_> {
                     why
                 }
                 Ok(LoadState::Unknown(why)) => why,
-                Ok(LoadState::Running) => "the load is still running".to_owned(),
+                Ok(LoadState::Running) => "the shard is still being loaded".to_owned(),
                 Err(failed) => failed.into_message(),
             };
             let (shard, name) = (file.shard, self.source.name);
@@ -233,7 +241,13 @@ impl CollectionRestore<'_> {
             match load.filter(|load| load.file == order.file) {
                 Some(load) if load.state == LoadState::Running => request.start = None,
                 Some(load) => return Ok(load.state),
-                None => return Err(anyhow!("the task reports no load of {}", order.file).into()),
+                None => {
+                    return Err(anyhow!(
+                        "the task does not report a restore status for {}",
+                        order.file
+                    )
+                    .into());
+                }
             }
         }
     }

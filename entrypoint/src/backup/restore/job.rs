@@ -188,7 +188,7 @@ impl Restore<'_, RestoreJob> {
     async fn assign_aliases(&self) -> StepResult<()> {
         if let Some(name) = self.lost().await?.first() {
             let why = format!(
-                "restored collection {name} is no longer complete, so no alias is pointed to it"
+                "restored collection {name} is no longer complete, so no alias was switched to it"
             );
             return Err(StepError::Transient(why));
         }

@@ -122,7 +122,7 @@ impl ReplicaLoader {
         // Anything else could change the host of the URL to which Qdrant sends the API key.
         ensure!(
             order.file.starts_with("/v1/"),
-            "{:?} is not the path of a backup's file",
+            "{:?} is not the path of a backup file",
             order.file
         );
         let Cluster::Enabled(info) = self.qdrant.cluster().await? else {

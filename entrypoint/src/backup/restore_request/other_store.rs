@@ -9,7 +9,8 @@ use planner::records::backup::BackupManifest;
 use super::{Ask, LocalView, RequestError, RestoreRequests};
 use crate::backup::other_store::OtherStore;
 
-const CHECK_NAMES: &str = "check --collection and --backup against the other cluster";
+const CHECK_NAMES: &str =
+    "check that --collection and --backup name a collection and a backup of the source cluster";
 
 impl RestoreRequests {
     /// The manifest of the backup to restore from the store at `url`, and the value for the restore job's `source`.

@@ -38,7 +38,9 @@ impl Failures {
             .filter(|it| self.last_incomplete.contains(&it.name));
         self.alarm = again.next().map(|first| {
             let (all, first) = (1 + again.count(), lack(first));
-            format!("the same collections ({all}) are incomplete in two consecutive backups, including {first}")
+            format!(
+                "{all} collection(s) were incomplete in two consecutive backups, including {first}"
+            )
         });
         self.last_incomplete = incomplete.map(|it| it.name.clone()).collect();
     }
@@ -58,7 +60,7 @@ mod tests {
         let alarm = failures.alarm().unwrap();
         assert!(
             alarm.contains(
-                "(1) are incomplete in two consecutive backups, including collection-0000: "
+                "1 collection(s) were incomplete in two consecutive backups, including collection-0000: "
             ),
             "{alarm}"
         );

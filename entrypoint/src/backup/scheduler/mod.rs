@@ -52,9 +52,9 @@ const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
 /// The alarm text for a final backup that is likely to time out. It is constant, because a changed text is a new alarm.
-const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not fit into the stop timeout, judging by how long the newest backup \
-                     took: if all tasks are stopped, writes since the newest backup are lost. Raise stopTimeout and \
-                     ENTRYPOINT_STOP_TIMEOUT, or back up more often";
+const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish within the stop timeout, based on how \
+                     long the newest backup took: if all tasks are stopped, writes since the newest backup are lost. \
+                     Raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
 /// The configuration of the backup scheduler.
 #[derive(Clone, Debug)]
@@ -451,7 +451,7 @@ impl BackupScheduler {
         let (by, what) = (&request.asked.by, request::what(&request.scope));
         tracing::warn!(
             event = events::BACKUP_REQUEST_DROPPED,
-            "Dropped the request by {by} for {what}: {why}"
+            "Dropped the request from {by} for {what}: {why}"
         );
         Ok(())
     }

@@ -249,10 +249,7 @@ async fn only_the_exact_path_of_a_shard_is_accepted() {
     ] {
         let (code, _, text) = port.answer(&format!("/v1/sets/{path}")).await;
         assert_eq!(code, 404, "{path}: {text}");
-        assert!(
-            text.contains("not the path of a shard's file"),
-            "{path}: {text}"
-        );
+        assert!(text.contains("invalid backup file path"), "{path}: {text}");
         assert_eq!(text.lines().count(), 1, "{path}: {text}");
     }
     // The store was never accessed.
@@ -303,7 +300,7 @@ async fn only_valid_backups_are_served() {
         (
             |it| it.lay("manifest.json", b"{\"format\":9}"),
             500,
-            "the record has format 9",
+            "the backup record has format 9",
         ),
         (
             |it| fs::remove_file(it.path(FILE)).unwrap(),

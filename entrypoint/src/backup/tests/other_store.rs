@@ -205,8 +205,8 @@ async fn each_refusal_is_one_line_with_the_store_and_a_remedy() {
         (request(&root.join("sets")), "ENTRYPOINT_STORE"),
         (request(&root.join("identity.json")), "ENTRYPOINT_STORE"),
         (request(staging.own.dir.path()), "omit --from"),
-        (missing(None), "check --collection"),
-        (missing(Some(backup(SET))), "check --collection"),
+        (missing(None), "check that --collection"),
+        (missing(Some(backup(SET))), "check that --collection"),
     ] {
         let store = ask.from.clone().unwrap();
         let line = staging.dry_run(ask).await.unwrap_err().to_string();

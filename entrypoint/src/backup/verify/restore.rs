@@ -123,7 +123,7 @@ async fn read_samples(
             }
         }
         PartOutcome::Taken(_) | PartOutcome::Failed(_) => Err(anyhow!(
-            "{} describes a different file than the manifest",
+            "the shard upload record {} does not match the backup manifest",
             entry.path()
         )),
     }
@@ -242,7 +242,9 @@ async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> 
         let answered = matches!(error.code(), Some(400 | 500));
         if !answered || !scratch.is_alive() || free < file.bytes {
             let last_output = scratch.last_lines();
-            bail!("the scratch Qdrant could not restore the shard: {why:#}{last_output}");
+            bail!(
+                "the temporary Qdrant used for test restores could not restore the shard: {why:#}{last_output}"
+            );
         }
         refused = Some(why);
     }
@@ -266,7 +268,9 @@ async fn wait_until_active(scratch: &Scratch) -> Result<()> {
             Err(error) => chain(&error),
         };
         if began.elapsed() > ACTIVE_TIMEOUT || !scratch.is_alive() {
-            bail!("the restored shard did not become Active in the scratch Qdrant: {why:#}");
+            bail!(
+                "the restored shard did not become Active in the temporary Qdrant used for test restores: {why:#}"
+            );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

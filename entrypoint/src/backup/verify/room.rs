@@ -33,7 +33,10 @@ pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
     loop {
         samples.tick().await;
         let used = Process::observe(pid.into()).and_then(|process| process.anonymous);
-        let used = used.context("the scratch Qdrant has exited, or its memory cannot be read")?;
+        let used = used.context(
+            "the temporary Qdrant used for test restores has exited, or its memory usage cannot be \
+            read",
+        )?;
         if used > limit {
             return Ok(());
         }

@@ -204,7 +204,8 @@ impl VerificationScheduler {
         let Some(work) = next(&backups) else {
             if let Some(Awaited { backup, .. }) = awaited {
                 bail!(
-                    "disaster recovery is waiting for a test restore of backup {backup}, which recently ended without a result or is too large for every task"
+                    "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
+                     without a result, or no task has enough free disk and memory for it"
                 );
             }
             self.idle_since = Instant::now();
@@ -312,8 +313,11 @@ impl VerificationScheduler {
                     .await
             }
             None if assignment.since.elapsed() > START_TIMEOUT => {
-                self.abandon("the assigned task did not start it".to_owned(), true)
-                    .await
+                self.abandon(
+                    "the assigned task did not start the verification".to_owned(),
+                    true,
+                )
+                .await
             }
             None => Ok(()),
         }

@@ -98,7 +98,7 @@ impl Scratch {
         let other = |why: String| NoScratch::Other(why);
         let ports = ports().map_err(|error| {
             other(format!(
-                "cannot find free ports for the scratch Qdrant: {}",
+                "cannot find free ports for the temporary Qdrant used for test restores: {}",
                 chain(&error)
             ))
         })?;
@@ -122,7 +122,7 @@ impl Scratch {
         let log = File::create(folder.join(LOG));
         let log = log.map_err(|error| {
             other(format!(
-                "cannot create the scratch Qdrant's log file: {}",
+                "cannot create the log file of the temporary Qdrant used for test restores: {}",
                 chain(&error)
             ))
         })?;
@@ -143,7 +143,9 @@ impl Scratch {
                 let last_output = scratch.last_lines();
                 // If the folder cannot be removed, the next start reports that.
                 let _ = scratch.end().await;
-                Err(other(format!("the scratch Qdrant {why:#}{last_output}")))
+                Err(other(format!(
+                    "the temporary Qdrant used for test restores {why:#}{last_output}"
+                )))
             }
         }
     }
@@ -157,10 +159,10 @@ impl Scratch {
             }
             let why = match client.cluster().await {
                 Ok(Cluster::Enabled(info)) if info.peer_id != peer => {
-                    bail!("could not use its port: another Qdrant responds there");
+                    bail!("could not bind its port: another Qdrant is listening on it");
                 }
                 Ok(Cluster::Enabled(info)) if info.leads_itself() => return Ok(()),
-                Ok(_) => "did not become its own Raft leader".to_owned(),
+                Ok(_) => "did not elect itself Raft leader".to_owned(),
                 Err(error) => format!("is not responding: {}", chain(&error)),
             };
             if began.elapsed() > START_TIMEOUT {
@@ -303,7 +305,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, ScratchFolderError> {
     let crashed = |error| ScratchFolderError::Io {
         doing: "access",
-        path: PathBuf::from("the folder of a scratch Qdrant"),
+        path: PathBuf::from("the directory of the temporary Qdrant used for test restores"),
         source: std::io::Error::other(error),
     };
     tokio::task::spawn_blocking(work).await.map_err(crashed)?

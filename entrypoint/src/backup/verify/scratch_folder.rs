@@ -25,10 +25,12 @@ pub(crate) enum ScratchFolderError {
         source: io::Error,
     },
     /// The folder failed the safety checks for removal.
-    #[error("refusing to remove scratch folder {path}: {why}; inspect it and move it elsewhere")]
+    #[error(
+        "refusing to remove the test restore directory {path}: {why}; inspect it and move it elsewhere"
+    )]
     NotOurs { path: PathBuf, why: NotScratch },
     /// No sibling directory can be derived from the storage path.
-    #[error("cannot place a scratch folder next to storage path {0}")]
+    #[error("cannot create a directory for test restores next to storage path {0}")]
     NoPlace(PathBuf),
 }
 

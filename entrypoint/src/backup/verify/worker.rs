@@ -212,7 +212,8 @@ impl Verifier {
             restored = restoring => restored?,
             above = room::until_above(scratch.pid(), limit) => {
                 above.map_err(|why| anyhow!("{why:#}{}", scratch.last_lines()))?;
-                bail!("the scratch Qdrant needs more than {} MiB, half of the free memory", limit >> 20);
+                bail!("the temporary Qdrant used for test restores needs more than {} MiB, half of the free \
+                    memory", limit >> 20);
             }
         };
         let (level, wrong) = match restored {
@@ -351,7 +352,7 @@ impl Verifier {
             Ok(Ok(true)) => {
                 tracing::info!(
                     event = events::VERIFICATION_SCRATCH,
-                    "Removed the folder left by an earlier scratch Qdrant"
+                    "Removed the directory left over from an earlier test restore"
                 );
             }
             Ok(Err(why)) => tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why)),

@@ -37,7 +37,7 @@ pub(super) static RULES: &[Rule] = &[
                         "inside Qdrant's storage directory ({})",
                         vars::QDRANT_STORAGE_PATH.name
                     ),
-                    "use a directory outside it that all tasks share",
+                    "use a directory that all tasks share, outside the storage directory",
                 );
             }
             if inside(&config.qdrant.snapshots_path, storage) {
@@ -91,8 +91,8 @@ pub(super) static RULES: &[Rule] = &[
                 );
             } else if !inside(temp, &config.qdrant.storage_path) {
                 findings.warnings.push(format!(
-                    "{}={} is outside of {}: make sure that it is on this task's own disk, because Qdrant deletes \
-                     its tmp subdirectory at startup; remove the variable to use the storage directory",
+                    "{}={} is outside {}: make sure that it is on this task's own disk, because Qdrant deletes its tmp \
+                     subdirectory at startup; remove the variable to use the storage directory",
                     vars::QDRANT_TEMP_PATH.name,
                     temp.display(),
                     vars::QDRANT_STORAGE_PATH.name,

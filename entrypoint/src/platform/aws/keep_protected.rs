@@ -120,7 +120,9 @@ impl ProtectionKeeper {
         let unprotected = state.protection(Instant::now()) == Protection::Refused;
         (unprotected && state.refusals >= FAILURE_THRESHOLD).then(|| {
             format!(
-                "this task holds data but has no ECS task protection ({}), so only readiness checks pace a deployment; check that the task role allows ecs:UpdateTaskProtection and that the task can reach the ECS API",
+                "this task holds data but has no ECS task protection ({}), so only readiness checks limit how fast a \
+                 deployment replaces tasks; check that the task role allows ecs:UpdateTaskProtection and that the task \
+                 can reach the ECS API",
                 state.why
             )
         })

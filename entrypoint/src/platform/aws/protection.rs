@@ -156,19 +156,19 @@ fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
             if status != 200 {
                 return Err(unexpected(
                     status,
-                    "it confirms the request despite a status other than 200",
+                    "the body confirms the request, but the status is not 200",
                 ));
             }
             if confirmed.protection_enabled != on {
                 return Err(unexpected(
                     status,
-                    "it reports the opposite of the requested protection state",
+                    "the body reports the opposite of the requested protection state",
                 ));
             }
             if on && confirmed.expiration_date.is_none() {
                 return Err(unexpected(
                     status,
-                    "it confirms protection without an expiration date",
+                    "the body confirms protection without an expiration date",
                 ));
             }
             Ok(())
@@ -185,7 +185,7 @@ fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
         } => Err(refused(&error.code, error.message.as_deref())),
         _ => Err(unexpected(
             status,
-            "it is neither a confirmation nor an error",
+            "the body is neither a confirmation nor an error",
         )),
     }
 }

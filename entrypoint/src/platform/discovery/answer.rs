@@ -130,7 +130,7 @@ impl Answer {
                 let (bad, good): (BTreeSet<_>, Vec<_>) = split(addresses);
                 let answer = if good.is_empty() {
                     Self::Other(format!(
-                        "it contains only non-unicast addresses: {}",
+                        "the response contains only non-unicast addresses: {}",
                         list(&bad)
                     ))
                 } else {

@@ -64,7 +64,7 @@ pub fn without_cluster_identity(probe: Probe) -> Seen {
             orders: None,
         },
         Probe::Refused { status } => Seen::Inconclusive(format!(
-            "it rejects our API key with HTTP {status} (was the key changed?)"
+            "it rejects this task's API key with HTTP {status} (was the key changed?)"
         )),
         Probe::Malformed(what) => Seen::Inconclusive(what),
         Probe::OpenQdrant { port } => Seen::Inconclusive(format!(

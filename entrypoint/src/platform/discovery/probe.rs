@@ -242,7 +242,10 @@ impl Prober {
             ReportOutcome::ForeignStatus => {
                 // A task behind a proxy or with a different control port would still have Qdrant's ports open.
                 let [_control, qdrant_ports @ ..] = port_answers;
-                match self.without_report("it is not an entrypoint", qdrant_ports) {
+                match self.without_report(
+                    "the server on its control port is not an entrypoint",
+                    qdrant_ports,
+                ) {
                     Probe::NoAnswer { .. } => Probe::Unrelated,
                     inconclusive => inconclusive,
                 }
@@ -281,7 +284,8 @@ impl Prober {
             }
             401 | 403 if self.withholds_key(trust) => {
                 return ReportOutcome::Answer(Probe::Malformed(format!(
-                    "its control port requires an API key (HTTP {status}); the key was not sent, because neither DNS nor a heartbeat confirms this address from the store"
+                    "its control port requires an API key (HTTP {status}); the key was not sent, because this address \
+                     comes from the store and neither DNS nor a heartbeat confirms it"
                 )));
             }
             401 | 403 => return ReportOutcome::Answer(Probe::Refused { status }),

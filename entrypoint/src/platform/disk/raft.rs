@@ -95,10 +95,10 @@ pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
         serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?;
     let term = all
         .pointer_mut(TERM)
-        .ok_or_else(|| record("it has no term"))?;
+        .ok_or_else(|| record("the Raft term is missing"))?;
     if term
         .as_u64()
-        .ok_or_else(|| record("its term is not a number"))?
+        .ok_or_else(|| record("the Raft term is not a number"))?
         >= least
     {
         return Ok(());

@@ -114,7 +114,7 @@ fn message(oom: Oom) -> String {
     let cause = match oom {
         Oom::Yes => "The kernel killed Qdrant while it was loading: out of memory.",
         Oom::No => {
-            "Qdrant was killed while it was loading, and not by this container's memory limit."
+            "Qdrant was killed while it was loading, but not by this container's memory limit."
         }
         Oom::Unknown => "Qdrant was killed while it was loading, probably for lack of memory.",
     };

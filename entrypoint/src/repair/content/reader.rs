@@ -257,10 +257,11 @@ async fn request_page(
     let response = response.with_context(|| format!("peer {peer} is unreachable"))?;
     let code = response.code();
     let body = response.whole(MAX_RESPONSE_BYTES).await?;
-    let body = body.with_context(|| format!("the digests of peer {peer} are too large"))?;
+    let body =
+        body.with_context(|| format!("the content digests returned by peer {peer} are too large"))?;
     ensure!(
         code != 404,
-        "peer {peer} runs an older version that does not support digests"
+        "peer {peer} runs an older version that does not support content digests"
     );
     ensure!(
         code == 200,

@@ -50,7 +50,7 @@ pub(super) async fn replica(
     let shard = &reader.shard;
     tracing::warn!(
         event = events::DIVERGENCE_REWRITTEN,
-        "Overwrote {rewritten} outvoted points of shard {shard} on peer {target} with the majority's values"
+        "Overwrote {rewritten} divergent points of shard {shard} on peer {target} with the majority's values"
     );
     reader
         .verifier
@@ -137,7 +137,7 @@ async fn overwrite(
     let points = source.stored_points(collection, shard, ids).await?;
     ensure!(
         start.elapsed() <= MAX_AGE,
-        "reading the majority's values took too long"
+        "timed out reading the points from the majority of replicas"
     );
     Ok(target.overwrite_points(collection, shard, &points).await?)
 }

@@ -129,7 +129,7 @@ async fn vote_and_act(
             && marks_of(&view, &shard) == marks;
         ensure!(
             unchanged,
-            "the shard's replicas, or which of them are incomplete, changed during the comparison"
+            "the shard's set of replicas, or of incomplete replicas, changed during the comparison"
         );
     }
     let verdict = tally.verdict(replaced);
@@ -152,7 +152,7 @@ async fn vote_and_act(
                 reader.period = throttle::COMPARING;
                 tracing::warn!(
                     event = events::REPAIR_FAILED,
-                    "Cannot rewrite the outvoted points of shard {shard} on peer {target}; retrying later: {error:#}"
+                    "Cannot overwrite the divergent points of shard {shard} on peer {target}; retrying later: {error:#}"
                 );
                 tokio::time::sleep(verifier.soon()).await;
             }

@@ -271,7 +271,8 @@ impl Task {
             tracing::error!(
                 event = events::FINAL_BACKUP_FAILED,
                 shards,
-                "The task stops with the only replica of shard {shard}; restore it from the newest backup"
+                "This task is stopping while it holds the only replica of shard {shard}; restore the shard from the \
+                 newest backup"
             );
         }
         match expected {

@@ -101,7 +101,7 @@ impl fmt::Display for KeepReason {
         match self {
             Self::Pinned => f.write_str("pinned"),
             Self::Restoring => f.write_str("in use by a restore"),
-            Self::Bare => f.write_str("empty folder"),
+            Self::Bare => f.write_str("empty directory"),
             Self::Foreign(why) => write!(f, "not a valid backup of this cluster: {why}"),
             Self::Unread(why) => write!(f, "cannot be read: {why}"),
             Self::ByHand => f.write_str("manual backup"),
@@ -110,12 +110,12 @@ impl fmt::Display for KeepReason {
                 write!(f, "unfinished, expires in {} s", left.as_secs())
             }
             Self::Tier(name, tier, begin) => {
-                write!(f, "{name}: newest in the {tier} from {begin}")
+                write!(f, "{name}: newest in the {tier} starting {begin}")
             }
             Self::Suspect(name, tier, begin) => {
                 write!(
                     f,
-                    "{name}: failed verification, but newest in the {tier} from {begin}"
+                    "{name}: failed verification, but newest in the {tier} starting {begin}"
                 )
             }
             Self::Failing(name) => write!(f, "{name}: kept while backups are failing"),
@@ -124,7 +124,7 @@ impl fmt::Display for KeepReason {
                 write!(f, "{name}: newest verified backup ({level})")
             }
             Self::Proven(level) => write!(f, "newest fully verified backup ({level})"),
-            Self::Ends => f.write_str("newest backup, records the deleted collections"),
+            Self::Ends => f.write_str("newest backup, which records the deleted collections"),
         }
     }
 }

@@ -313,7 +313,8 @@ impl fmt::Display for SkipReason {
             Self::GivenUp => f.write_str("a restore from it failed twice"),
             Self::Fewer(names) => write!(
                 f,
-                "earlier backups have {}, and no deletion was recorded: restore a specific backup with --backup, or use --accept-loss",
+                "it is missing {}, which earlier backups contain, and no deletion was recorded: restore a specific \
+                 backup with --backup, or use --accept-loss",
                 list(names)
             ),
             Self::Newer(made_by, names) => write!(

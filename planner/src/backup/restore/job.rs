@@ -130,16 +130,18 @@ pub enum JobMustKeep {
     #[display("it is already restored")]
     Done,
     /// The collection's metadata does not hold this job's token ([`crate::records::MARK`]).
-    #[display("it does not carry this restore's mark, so the restore did not create it")]
+    #[display(
+        "the collection's metadata does not contain this restore's marker, so the restore did not create it"
+    )]
     NoMark,
     /// The request did not ask to replace the collection.
-    #[display("the request did not ask to replace it")]
+    #[display("the restore request did not ask to replace the collection")]
     NotAsked,
     /// Some of the job's collections are not restored yet.
     #[display("not all collections are restored yet")]
     Early,
     /// The collection's uuid has changed since the request.
-    #[display("it was recreated after the restore was requested")]
+    #[display("the collection was recreated after the restore was requested")]
     Another,
     /// The collection is one of the job's own.
     #[display("this restore created it")]

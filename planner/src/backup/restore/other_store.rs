@@ -17,7 +17,7 @@ use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
         Err(Refusal::Conflict(format!(
-            "task {task} runs a version without --from; retry when the rolling update has finished"
+            "task {task} runs a version that does not support --from; retry when the rolling update has finished"
         )))
     })
 }

@@ -55,14 +55,14 @@ pub fn may_resume(
     reports: &BTreeMap<PeerId, Loads>,
 ) -> Result<(), Obstacle> {
     if reports.values().all(Loads::is_empty) {
-        return Err("no task has begun to load it".into());
+        return Err("no task has started loading the collection".into());
     }
     for (shard, load) in reports.values().flatten() {
         if files.get(shard) != Some(&load.file) {
             return Err(format!("shard {shard} was loaded from another backup").into());
         }
         if let LoadState::Unknown(why) = &load.state {
-            return Err(format!("a load of shard {shard} has an unknown result: {why}").into());
+            return Err(format!("the result of loading shard {shard} is unknown: {why}").into());
         }
     }
     for (id, shard) in &collection.shards {
@@ -131,7 +131,8 @@ fn no_live_peer_loads(
 ) -> Result<(), Obstacle> {
     for peer in view.peers.keys().filter(|peer| !view.dead(**peer)) {
         let loads = reports.get(peer);
-        let loads = loads.ok_or_else(|| format!("peer {peer} has not reported its loads"))?;
+        let loads = loads
+            .ok_or_else(|| format!("peer {peer} has not reported which shards it is loading"))?;
         if let Some((shard, _)) = loads.iter().find(|(_, load)| is_loading(&load.state)) {
             return Err(format!("peer {peer} may still be loading shard {shard}").into());
         }
@@ -147,7 +148,7 @@ pub fn may_load(ordered: u64, current: u64) -> Result<(), Obstacle> {
     match ordered >= current {
         true => Ok(()),
         false => Err(format!(
-            "the order is from Raft term {ordered}, and the term is now {current}"
+            "the request to load the shard is from Raft term {ordered}, but the current term is {current}"
         )
         .into()),
     }

@@ -12,13 +12,13 @@ use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
-const SUSPECT: &str = "packs of the backup repository are missing or corrupt (restic/doubted/ in the store lists \
-    them), and the backups are being read again to find those that need them; put the packs back into \
-    restic/data/ from a copy of the store, then delete their files in restic/doubted/";
-const CORRUPT: &str = "backups cannot be restored because data of the backup repository is missing or corrupt \
-    (`proofs.bad` in `entrypoint status --json` on the leader lists them); put the packs that restic/doubted/ \
-    lists back into restic/data/ from a copy of the store and delete their files in restic/doubted/, or \
-    delete those backups' folders in sets/";
+const SUSPECT: &str = "pack files in the backup repository are missing or corrupt (restic/doubted/ in the store lists \
+    them), and the backups are being read again to determine which are affected; restore the pack files to \
+    restic/data/ from a copy of the store, then delete their entries in restic/doubted/";
+const CORRUPT: &str = "backups cannot be restored because data in the backup repository is missing or corrupt \
+    (`proofs.bad` in `entrypoint status --json` on the leader lists them); restore the pack files listed in \
+    restic/doubted/ to restic/data/ from a copy of the store and delete their entries in restic/doubted/, or delete \
+    the directories of those backups in sets/";
 
 /// The verification records of a backup, identified by the level and time in their file names.
 type RecordNames = BTreeSet<(VerificationLevel, Utc)>;

@@ -211,7 +211,7 @@ fn after_failed_claim(
             return rejoin::rejoin(settings, memory, seen, formed);
         }
         let why = format!(
-            "it has left generation {}, which is still running",
+            "this task has left generation {}, which is still running",
             mark.previous
         );
         return quarantine::quarantine_or_ask(

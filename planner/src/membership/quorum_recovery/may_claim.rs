@@ -354,7 +354,7 @@ pub(crate) fn abandon_expired(
         return None;
     }
     let why = format!(
-        "its lease has not been renewed for {} s",
+        "the claim's lease has not been renewed for {} s",
         settings.claim_timeout.as_secs_f64()
     );
     let reason = Reason::FounderSilent(open.claim.task.clone(), number);

@@ -106,7 +106,10 @@ impl fmt::Display for MissingReason {
                 }
             }
             Self::Stray { peer, why } => {
-                write!(f, "the record from peer {peer} was rejected: {why}")
+                write!(
+                    f,
+                    "the shard upload record from peer {peer} was rejected: {why}"
+                )
             }
         }
     }

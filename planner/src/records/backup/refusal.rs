@@ -23,51 +23,51 @@ pub struct RecordRefusal {
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RecordFault {
     /// The folder name is not a backup id.
-    #[display("the folder is not named like a backup (20260228T091500Z)")]
+    #[display("the directory name is not a backup ID such as 20260228T091500Z")]
     Folder,
     /// The path is not that of a backup record.
-    #[display("a backup has no such record")]
+    #[display("this file is not part of the backup format")]
     Place,
     /// The file has this many bytes, more than any valid record.
-    #[display("the file is too large for a record ({_0} bytes)")]
+    #[display("the file is too large to be a backup record ({_0} bytes)")]
     TooLarge(u64),
     /// The JSON ends prematurely.
-    #[display("the record is truncated")]
+    #[display("the backup record is truncated")]
     Truncated,
     /// The file is not valid JSON.
-    #[display("the record is not valid JSON: {_0}")]
+    #[display("the backup record is not valid JSON: {_0}")]
     NotJson(String),
     /// The `format` field is missing.
-    #[display("the record has no format number")]
+    #[display("the backup record has no format number")]
     NoFormat,
     /// The format is newer than this version supports.
     #[display(
-        "the record has format {_0}, but this version reads only up to format {REPOSITORY_FORMAT}"
+        "the backup record has format {_0}, but this version reads only up to format {REPOSITORY_FORMAT}"
     )]
     Newer(u64),
     /// A field is missing, unknown, malformed or of the wrong type.
-    #[display("the record does not match its format: {_0}")]
+    #[display("the backup record does not match the expected schema: {_0}")]
     Shape(String),
     /// The backup id in the record differs from the name of its folder.
-    #[display("the record belongs to backup {_0}")]
+    #[display("the file belongs to backup {_0}")]
     OtherBackup(BackupId),
     /// The record is not stored at the path that its contents imply. Holds the correct path.
-    #[display("the record belongs at {_0}")]
+    #[display("the backup record should be stored at {_0}")]
     OtherPlace(String),
     /// The list of collections is empty.
-    #[display("the record lists no collections")]
+    #[display("the backup lists no collections")]
     Empty,
     /// The file has a restic tree where the format requires a file hash, or the reverse.
-    #[display("the file {_0} is not stored as the record's format requires")]
+    #[display("the storage type of file {_0} does not match the backup's format")]
     WrongStorage(String),
     /// The scope is one collection, but the record lists others.
     #[display("the backup covers one collection but lists others")]
     Scope,
     /// The record names a requester, but the backup is not manual.
-    #[display("the record names a requester, but the backup is not manual")]
+    #[display("the backup names a requester but is not a manual backup")]
     Asked,
     /// Two collections have this folder.
-    #[display("two collections are in the folder {_0}")]
+    #[display("two collections share the directory {_0}")]
     SameIndex(CollectionIndex),
     /// Two collections have this name.
     #[display("collection {_0} is listed twice")]
@@ -79,7 +79,7 @@ pub enum RecordFault {
     #[display("collection {_0} is listed as both present and deleted")]
     Deleted(CollectionName),
     /// A file's path differs from the one that the layout prescribes.
-    #[display("the record lists the file `{found}`, but the path must be {wanted}")]
+    #[display("the backup lists the file `{found}`, but the path must be {wanted}")]
     Path {
         /// The path in the record.
         found: String,
@@ -87,7 +87,7 @@ pub enum RecordFault {
         wanted: String,
     },
     /// A file is listed more than once.
-    #[display("the record lists the file `{_0}` twice")]
+    #[display("the backup lists the file `{_0}` twice")]
     Twice(String),
     /// A file has a size of zero.
     #[display("the file {_0} is empty")]
@@ -104,10 +104,10 @@ pub enum CollectionFault {
     #[display("shard {_0} has two files")]
     SecondFile(ShardId),
     /// The record lists a shard that the collection does not have.
-    #[display("it lists shard {_0}, which the collection does not have")]
+    #[display("the backup lists shard {_0}, which the collection does not have")]
     UnknownShard(ShardId),
     /// The collection is marked complete, but this shard has no file.
-    #[display("it is marked complete but lacks shard {_0}")]
+    #[display("it is marked complete but shard {_0} is missing")]
     CompleteWithout(ShardId),
     /// The collection is marked complete but lists something as missing, or the reverse.
     #[display("its completeness flag contradicts its list of missing shards")]

@@ -210,7 +210,11 @@ impl fmt::Display for Refusal {
             }
             Self::Crowds(None) => f.write_str("the zone of the source or target peer is unknown"),
             Self::Healthy => f.write_str("the transfer is healthy and making progress"),
-            Self::OrdersUnread(why) => write!(f, "the controller's orders cannot be read: {why}"),
+            Self::OrdersUnread(why) => write!(
+                f,
+                "the admission and drain state cannot be read from the cluster \
+                metadata: {why}"
+            ),
             Self::GrantOut(grant) => {
                 write!(
                     f,

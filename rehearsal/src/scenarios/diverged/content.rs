@@ -140,7 +140,7 @@ pub(super) async fn contended(world: &World) -> Result<(), Failure> {
     shard.expect_repairs(&format!("{differing} points differ after contended writes"));
     ask::pause(&leader, false).await?;
     shard
-        .alarm(|alarm| alarm.contains("is outvoted on"))
+        .alarm(|alarm| alarm.contains("disagrees with the majority on"))
         .await?;
     shard.ends_with(&expected).await
 }
@@ -235,7 +235,8 @@ impl<'w> Shard<'w> {
         idle.retain(|id, _| !BUSY.contains(id));
         let stop = AtomicBool::new(false);
         let repair = async {
-            self.alarm(|text| text.contains("is outvoted on")).await?;
+            self.alarm(|text| text.contains("disagrees with the majority on"))
+                .await?;
             self.until_repaired(&idle).await?;
             nothing_differs(self.world).await?;
             stop.store(true, Ordering::Relaxed);

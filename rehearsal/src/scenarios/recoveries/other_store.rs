@@ -31,7 +31,7 @@ pub(super) async fn other_store(world: &World) -> Result<(), Failure> {
     let with = |more: &[&'static str]| [&docs[..], more].concat();
     let missing = ["--from", &from, "--collection", "missing"];
     match restore(world, &missing).await? {
-        Err(line) if line.contains(&from) && line.contains("check --collection") => {}
+        Err(line) if line.contains(&from) && line.contains("check that --collection") => {}
         other => return Err(Failure::new("a refusal says why", format!("{other:?}"))),
     }
     restored(world, &with(&["--replace", "--dry-run"])).await?;
