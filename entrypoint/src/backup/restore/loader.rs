@@ -122,7 +122,7 @@ impl ReplicaLoader {
         // Any other path could change the host in the URL to which Qdrant sends the API key.
         ensure!(
             order.file.starts_with("/v1/"),
-            "{:?} is not the path of a backup's file",
+            "{:?} is not the path of a backup file",
             order.file
         );
         let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
