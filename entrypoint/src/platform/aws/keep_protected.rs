@@ -185,6 +185,7 @@ impl<E: Asks> Worker<E> {
             let until = self.state.borrow().until;
             if until.is_some_and(|until| until <= Instant::now()) {
                 let why = self.state.borrow().why.clone();
+                let why = if why.is_empty() { "none" } else { &why };
                 tracing::warn!(
                     event = events::PROTECTION_LOST,
                     "Task protection expired before it was renewed or released; last error: {why}"
