@@ -267,7 +267,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> RequestCounts {
             .is_some_and(|formed| formed["complete"] == json!(true))
     })
     .await;
-    // A task that has never been ready polls all others for admission, so wait until it is ready.
+    // A task that has never been ready polls all other tasks for admission, so wait until this one is ready.
     let served = dir.path().join("storage/.entrypoint/served");
     until(&world, "readiness", |_| served.exists()).await;
     {

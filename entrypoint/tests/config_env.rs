@@ -504,7 +504,7 @@ fn qdrants_files_are_read_in_its_order() {
         std::fs::create_dir_all(dir.path().join("config")).unwrap();
         std::fs::write(dir.path().join("config").join(name), text).unwrap();
     };
-    // The stock values in the image, which must not override our defaults.
+    // The image's stock configuration, which must not override our defaults.
     write(
         "config.yaml",
         "cluster:\n  enabled: false\nstorage:\n  temp_path: null\n  collection:\n    replication_factor: 1\n",
@@ -529,7 +529,8 @@ fn qdrants_files_are_read_in_its_order() {
     ] {
         assert!(set.contains(&(name, value.to_owned())), "{name}: {set:?}");
     }
-    // Older images ignored these files and accepted this snapshots path, so it is only a warning.
+    // Older images ignored these configuration files and accepted this snapshots path, so the path causes only a
+    // warning.
     assert!(
         config.warnings[0].contains("production.yaml"),
         "{:?}",
@@ -591,7 +592,7 @@ fn unambiguous_spellings_are_accepted() {
     ]);
     assert_eq!((config.cluster_size, config.ready_peers), (6, 5));
     assert_eq!(config.aws.region.as_ref().unwrap().as_str(), "eu-central-1");
-    // Qdrant cannot parse the quoted value, so it receives the normalized one.
+    // Qdrant cannot parse a quoted value, so the entrypoint passes it the normalized value.
     let set = config.qdrant_env_overrides();
     assert!(
         set.contains(&("QDRANT__SERVICE__HTTP_PORT", "7000".to_owned())),

@@ -100,7 +100,7 @@ mod tests {
         };
         let dir = tempfile::tempdir().unwrap();
         let qdrant = Qdrant::start(&program, dir.path()).await;
-        // A small write-ahead log keeps the snapshot small enough to try every truncation.
+        // A small write-ahead log keeps the snapshot small enough to test truncation at every block.
         let config = json!({
             "vectors": {"size": 4, "distance": "Cosine"},
             "wal_config": {"wal_capacity_mb": 1},

@@ -32,7 +32,8 @@ fn copy_blocking(from: &Path, to: &Path) -> io::Result<()> {
     // Set the permissions before the file has any content.
     target.set_permissions(source.metadata()?.permissions())?;
     io::copy(&mut source.file(), &mut target.file())?;
-    // Flush through the descriptor that wrote: a network file system reports failed writes only there.
+    // Flush through the descriptor used for writing: a network file system reports failed writes only on that
+    // descriptor.
     target.sync_all()?;
     sync_folder_of(to)
 }

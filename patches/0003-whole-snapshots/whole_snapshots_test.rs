@@ -32,7 +32,7 @@ use crate::update_workers::UpdateWorkers;
 
 const BEFORE: u64 = 20;
 const MEANWHILE: u64 = 50;
-/// A snapshot this small has failed if it writes nothing for this long.
+/// The test fails if its small snapshot writes nothing for this long.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// An archive writer that waits for the test's permission before each write, until it receives `true`.

@@ -1,6 +1,6 @@
 //! Buffer sizes for the pipe between the thread that archives a shard and the request that streams the archive.
 //!
-//! Every wait of one end for the other costs a context switch, regardless of how many bytes were transferred.
+//! Each time one end waits for the other, it costs a context switch, regardless of how many bytes were transferred.
 
 /// The pipe's capacity in bytes. Each running stream holds this much memory.
 pub const WIDTH: usize = 512 * 1024;

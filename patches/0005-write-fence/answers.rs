@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The error for a write that must be retried although no replica has failed.
 const AGAIN: &str = "The copies of this shard changed while it was written to";
 
-/// The error for a write that timed out waiting for Raft. It does not indicate a further replica failure.
+/// The error for a write that timed out waiting for Raft. It does not mean that another replica has failed.
 const UNDECIDED: &str = "Timed out waiting for consensus to deactivate failed replicas";
 
 /// Whether the write has to be sent again because the replicas have changed.
@@ -34,7 +34,7 @@ pub(super) fn is_again(error: &CollectionError) -> bool {
     error.to_string().contains(AGAIN)
 }
 
-/// The errors of replicas that answered and rejected a write, for example by a rate limit.
+/// The errors of replicas that responded but rejected a write, for example because of a rate limit.
 pub(super) type Rejections = Vec<(PeerId, CollectionError)>;
 
 /// The retry deadline of a write.
@@ -148,11 +148,12 @@ impl ShardReplicaSet {
         loop {
             let missing = missing(&self.replica_state.read(), confirmed);
             if missing.is_empty() {
-                // A replica may have been rebuilt since it confirmed, from a source that did not have the write yet.
+                // A replica that confirmed the write may since have been rebuilt from a source that did not have the
+                // write yet.
                 return self.may_write(applied);
             }
-            // Do not retry a write that an Active replica rejected: that would add load where a rate limit should shed
-            // it.
+            // Do not retry a write that an Active replica rejected: retries would add load when a rate limit is trying
+            // to reduce it.
             let is_final = |(peer, _): &&(PeerId, _)| self.peer_can_be_source_of_truth(*peer);
             if let Some((_, rejection)) = rejections.iter().find(is_final) {
                 return Err(rejection.clone());

@@ -204,7 +204,7 @@ mod tests {
         refused_until(&check("c", 0, applied).err()?)
     }
 
-    // A single test, because the Raft position is process-wide state.
+    // All cases are in one test, because the Raft position is process-wide state.
     #[tokio::test]
     async fn who_may_not_know_a_holder_is_refused() {
         set_applying(10);
@@ -239,7 +239,7 @@ mod tests {
         assert!(ended(Some(49)) && !ended(Some(50)) && !ended(None));
 
         // The Raft entry that ends the interrupted transfer is not in the log yet, so senders must wait for the next
-        // one.
+        // entry.
         set_interrupted("c", 0, true);
         assert_eq!(refused(50), Some(51));
         set_interrupted("c", 0, false);

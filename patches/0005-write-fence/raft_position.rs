@@ -60,7 +60,7 @@ pub struct Term {
     pub round: u64,
 }
 
-/// Identifies a client's write across all retries by the node that received it.
+/// Identifies a client's write. It stays the same when the node that received the write retries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub process: u64,
@@ -167,7 +167,7 @@ pub fn applied() -> watch::Receiver<u64> {
 pub async fn settled() {
     let entry = applying();
     let mut applied = applied();
-    // This cannot fail, because the channel's sender is a static.
+    // Waiting cannot fail, because the channel's sender is a static.
     let _applied = applied.wait_for(|applied| *applied >= entry).await;
 }
 

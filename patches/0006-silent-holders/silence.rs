@@ -57,7 +57,8 @@ impl TransportChannelPool {
                     if unheard < PATIENCE {
                         continue;
                     }
-                    // As after any failed attempt: reconnecting is faster than waiting for the connection to recover.
+                    // Drop the connection, as after any failed attempt: reconnecting is faster than waiting for it to
+                    // recover.
                     if unheard > CHANNEL_TTL {
                         self.drop_channel(uri, channel).await;
                     }

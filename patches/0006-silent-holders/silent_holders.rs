@@ -17,7 +17,7 @@ pub async fn unless_silent<T>(
     let channels = &holder.channel_service;
     let address = channels.id_to_address.read().get(&holder.peer_id).cloned();
     let Some(address) = address else {
-        // The update itself reports the unknown address.
+        // If the peer's address is unknown, let the update itself report the error.
         return update.await;
     };
     tokio::select! {

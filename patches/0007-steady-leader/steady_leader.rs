@@ -25,7 +25,8 @@ const CLUSTER_BITS: u32 = 32;
 /// With `pre_vote`, a node replies to a stale message with its current term. Peers of a former cluster must not learn
 /// that term: it is all that keeps them from disrupting a node that has since bootstrapped a new cluster.
 pub fn is_of_a_former_cluster<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
-    // Proposals have no term. A leader of this cluster that this node does not know yet must learn our term.
+    // Exclude proposals, which have no term. Also exclude an unknown leader of this cluster, which must learn this
+    // node's term.
     let earlier = message.term > 0 && message.term >> CLUSTER_BITS < raft.term >> CLUSTER_BITS;
     earlier && raft.prs().get(message.from).is_none()
 }
@@ -230,14 +231,15 @@ mod tests {
             ..Default::default()
         };
 
-        // A stale member gets the current term in reply, so messages from non-members must be dropped.
+        // A member with a stale term gets the current term in reply. Non-members must not, so their messages are
+        // dropped.
         let member = heartbeat(2, 5);
         assert!(!is_of_a_former_cluster(&node.raft, &member));
         node.step(member).unwrap();
         assert_eq!(settle(&mut node)[0].term, 1 << 32);
 
         assert!(is_of_a_former_cluster(&node.raft, &heartbeat(9, 5)));
-        // Proposals pass, and so does a leader of this cluster that this node does not know yet.
+        // Proposals are not dropped, and neither are messages from an unknown leader of this cluster.
         assert!(!is_of_a_former_cluster(&node.raft, &heartbeat(9, 0)));
         node.raft.become_follower((1 << 32) + 7, 0);
         assert!(!is_of_a_former_cluster(&node.raft, &heartbeat(9, 1 << 32)));

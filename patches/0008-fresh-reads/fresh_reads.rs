@@ -73,8 +73,8 @@ pub async fn put_questions<Taken: Future<Output = bool>>(ask: impl Fn(Vec<u8>) -
     PROOFS.put_questions(ask).await;
 }
 
-/// Handles Raft's response to a read index request, which may be another node's. Everything committed before that
-/// request is at or below `index`.
+/// Handles Raft's response to a read index request; the request may have come from another node. Everything committed
+/// before that request is at or below `index`.
 pub fn answer(question: &[u8], index: u64) {
     PROOFS.answer(question, index);
 }
@@ -225,7 +225,7 @@ mod tests {
                 () = &mut asking => None,
                 question = questions.recv() => question,
             };
-            // A response that another process receives does not release this reader.
+            // A response delivered to another process does not unblock this reader.
             Proofs::new().answer(&question.unwrap(), 0);
             assert!(poll!(&mut reader).is_pending());
         }

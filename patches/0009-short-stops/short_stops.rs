@@ -27,8 +27,8 @@ impl Inner {
             }
             most = may_be_left(left, updates.reached_end);
 
-            // All but the last update only have to reach the target's write-ahead log. Waiting until the last one is
-            // applied drains the target's queue now, so that the next batch does not wait for it.
+            // Only the last update has to be applied; the others only have to reach the target's write-ahead log.
+            // Waiting for the last one drains the target's queue now, so that the next batch is not delayed.
             let last = updates.batch.pop();
             self.send_wal_batch(&updates, false).await?;
             updates.batch = last.into_iter().collect();

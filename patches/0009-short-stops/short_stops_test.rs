@@ -22,10 +22,10 @@ use crate::shards::shard_trait::{ShardOperation as _, WaitUntil};
 use crate::shards::transfer::transfer_tasks_pool::TransferTaskProgress;
 use crate::tests::fixtures::{create_collection_config, upsert_operation};
 
-/// More bytes than the connection handshake, but fewer than one update.
+/// A byte count that is larger than the connection handshake but smaller than one update.
 const AN_UPDATE: usize = 300;
 
-/// More updates than may be sent while writes are blocked.
+/// The number of missed updates. It exceeds the number that may be sent while writes are blocked.
 const MISSED: usize = 20;
 
 async fn hears_an_update(mut from: TcpStream) {

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::proxy_segment::ProxySegment;
 
-/// Stored among the segment's files. An unpatched Qdrant ignores it.
+/// The file that lists the pending deletions, stored among the segment's files. An unpatched Qdrant ignores it.
 const FILE: &str = "pending_deletions.json";
 
 /// The id of each deleted point, with the sequence number of the operation that deleted it.

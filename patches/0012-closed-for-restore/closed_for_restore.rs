@@ -10,7 +10,8 @@ use crate::content_manager::errors::StorageError;
 
 const RECORD: &str = "entrypoint.restore";
 
-/// Cached outside the cluster metadata, whose lock is held while the Raft state is written to disk.
+/// Whether a restore is in progress. The flag is cached here because the cluster metadata is locked while the Raft
+/// state is written to disk.
 static CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Updates the flag from the complete cluster metadata.

@@ -45,7 +45,8 @@ impl RestDefault for WriteOrdering {
     }
 }
 
-/// Applies the default to client writes only. A write that a peer replicates also has no ordering, but has a shard id.
+/// Applies the default ordering to client writes only. A write replicated by a peer has no ordering either, but can be
+/// recognized by its shard id.
 pub fn for_grpc(named: Option<qdrant::WriteOrdering>, internal: InternalUpdateParams) -> Option<qdrant::WriteOrdering> {
     named.or_else(|| internal.shard_id.is_none().then(|| write_ordering_to_proto(WriteOrdering::get())))
 }

@@ -55,7 +55,7 @@ impl Suspension {
     /// Waits until Qdrant is suspended.
     pub(crate) async fn begins(&self) {
         let mut suspended = self.suspended.subscribe();
-        // This cannot fail, because `self` holds the sender.
+        // Waiting cannot fail, because `self` holds the channel's sender.
         let _gone = suspended.wait_for(|suspended| *suspended).await;
     }
 

@@ -49,7 +49,8 @@ pub(crate) async fn carry_out(
                 .await
         }
         RepairAction::RecordLoss { shards, .. } => {
-            // The view lists only the shards that are still lost, so recovered ones drop out of the record.
+            // The view lists only the shards that are still lost, so this write removes recovered shards from the loss
+            // record.
             let all = view.losses.union(shards).cloned().collect();
             return Ok(metadata::LOSSES.write(client, &all).await?);
         }
@@ -59,7 +60,8 @@ pub(crate) async fn carry_out(
         RepairAction::RemovePeer { peer } | RepairAction::RemoveLearner { peer } => {
             client.remove_peer(peer.0, false, APPLY_SECS).await
         }
-        // Qdrant removes a peer that has replicas only by force. Its shards exist elsewhere or are recorded as lost.
+        // Qdrant requires `force` to remove a peer that has replicas. This peer's shards exist elsewhere or are
+        // recorded as lost.
         RepairAction::RemoveLostPeer { peer } | RepairAction::ForgetUnlisted { peer } => {
             client.remove_peer(peer.0, true, APPLY_SECS).await
         }

@@ -19,18 +19,20 @@ use crate::runtime::leader::{LeaderJob, Leadership, Next};
 
 /// The delay between two requests for a replica's point count.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The delay between two requests for write clocks is [`PAUSE`] divided by this number. They are cheap, because a node
-/// serves them from memory.
+/// [`PAUSE`] is divided by this number to get the delay between two requests for write clocks. These requests are
+/// cheap, because a node serves them from memory.
 const SHORT_PAUSE: u32 = 10;
 /// The shorter interval between comparisons after a repair and while a difference is unconfirmed. Until the next
 /// comparison, the controller may pick a replica that is missing writes as a transfer source.
 pub(super) const SOON: Duration = Duration::from_secs(30);
-/// In an idle cluster, the delay before comparing each collection after the first [`FEW`].
+/// In an idle cluster, the first [`FEW`] collections are compared without a delay, and each further one after this
+/// delay.
 pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
 pub(super) const FEW: usize = 20;
 /// The number of comparisons that it takes to detect a difference.
 const RUNS_TO_DETECT: u32 = 2;
-/// The point count of a larger replica is only estimated, because Qdrant collects all point ids for an exact count.
+/// Above this many points, a replica's point count is only estimated, because Qdrant collects all point ids for an
+/// exact count.
 const EXACT_LIMIT: u64 = 2_000_000;
 
 /// The leader job that compares the replicas' clocks.
@@ -48,7 +50,7 @@ pub(crate) struct Comparer {
 }
 
 impl Comparer {
-    /// `client` is for the local Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         client: Client,
         interval: Duration,

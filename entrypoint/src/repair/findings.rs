@@ -67,8 +67,8 @@ impl Findings {
         self.update(|current| drop(current.content.remove(shard)));
     }
 
-    /// Reports to the controller which replicas of a shard are missing data. The report replaces one that is still
-    /// queued, but never downgrades a queued finding that writes are missing.
+    /// Reports to the controller which replicas of a shard are missing data. This replaces a report that is still
+    /// queued. If that report found missing writes, each replica keeps the more severe of its two results.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.shared_status.send_if_modified(|shared_status| {
             let pending = shared_status

@@ -24,7 +24,7 @@ impl Focus {
     /// Limits reads to the collections that `changes` add replicas to. `collections` is the cluster's collection count.
     pub(super) fn on(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
         let added_to = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
-            // This transfer overwrites an existing replica.
+            // A transfer that overwrites an existing replica does not count as adding one.
             (_, Purpose::Lacks(_)) => None,
             (RepairAction::Replicate { shard, .. }, _) => Some(shard.collection.clone()),
             _ => None,

@@ -86,7 +86,7 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// `client` is for the local Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         client: Client,
         settings: ControllerSettings,
@@ -124,7 +124,8 @@ impl Controller {
         let now = Instant::now();
         let mut step = self.last.map_or(Duration::ZERO, |last| now - last);
         if step > context.fresh_for {
-            // This process was frozen. Reset the timers: the gap says nothing about how long a condition lasted.
+            // This process was frozen. Reset the timers, because it is unknown whether a condition persisted during the
+            // freeze.
             step = Duration::ZERO;
             self.timers = Timers::default();
             if let Some(extra) = &mut self.extra {
@@ -164,7 +165,7 @@ impl Controller {
         self.memory.observe(&self.settings, step, &view);
         let mut plan = repair::plan_repairs(&self.settings, &self.memory, &view);
         if plan.withheld.is_some() && self.mode == RepairMode::Act {
-            // Only a write proves that Raft can commit, so make one only when an action depends on it.
+            // Only a test write proves that Raft can commit. Make one only when an action depends on the result.
             view.commits = self.probe().await;
             plan = repair::plan_repairs(&self.settings, &self.memory, &view);
             if plan
@@ -210,7 +211,8 @@ impl Controller {
     ) -> Result<(ClusterView, Timers), SurveyError> {
         // The decision to replace a hung task is not rechecked later, so read all collections while a peer is hung.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
-        // Also read all while any replica is incomplete: Qdrant may start a transfer from that replica on its own.
+        // Also read all collections while any replica is incomplete: Qdrant may start a transfer from that replica on
+        // its own.
         let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
         let focus = self.focus.names();
         let focus = focus.filter(|_| complete && !context.peers.values().any(hung));

@@ -82,7 +82,7 @@ impl PeerWatch {
                 let known = Known {
                     task: report.task.clone(),
                     zone: report.zone.clone().map(Zone),
-                    // A voter whose Qdrant cannot run still counts towards the quorum size.
+                    // A voter whose Qdrant cannot run still counts toward the quorum size.
                     voter: report.state == NodeState::Member
                         || self.known.get(&peer).is_some_and(|known| known.voter),
                     details: report.details.clone(),
@@ -109,7 +109,7 @@ impl PeerWatch {
         self.blind = true;
     }
 
-    /// Returns the time until the next unreachable peer's timeout expires.
+    /// Returns the time until the next timeout of an unreachable peer expires.
     pub(crate) fn due(&self) -> Option<Duration> {
         self.tracker.due(&self.settings)
     }

@@ -9,8 +9,8 @@ use qdrant_api::{Client, Error};
 use crate::events;
 use crate::log::chain;
 
-/// The timeouts, in seconds, of all attempts but the last. Their sum bounds the age of the precondition check, and
-/// Qdrant itself verifies on each attempt that the peer holds no replica.
+/// The timeouts, in seconds, of all attempts but the last. Their sum limits how stale the precondition check can be at
+/// the last attempt. Qdrant itself also verifies on each attempt that the peer holds no replica.
 const EARLY_TIMEOUTS: [u64; 2] = [1, 2];
 
 /// Removes the peer, without force. The last attempt waits for `timeout_secs`.

@@ -1,4 +1,4 @@
-//! Finds small shards, of which several may be transferred to one peer at a time.
+//! Finds small shards. Several of them may be transferred to one peer at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -19,14 +19,14 @@ pub(crate) fn blind(why: &str) -> Value {
 }
 
 fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &Waiting> {
-    // The test write to Raft is made only when there is work to do, so an idle controller does not list its unknown
-    // result as a reason to wait.
+    // The test write to Raft is made only when there is work to do. An idle controller therefore does not list "commit
+    // status unknown" as a reason to wait.
     plan.waiting_on.iter().filter(|why| {
         plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
     })
 }
 
-/// Whether the controller is waiting for nothing, so that the one-line summary tells an operator everything.
+/// Whether the controller has no reason to wait, in which case the one-line summary is all that an operator needs.
 pub(crate) fn is_routine(plan: &RepairPlan) -> bool {
     reasons_to_wait(plan).next().is_none()
 }

@@ -45,7 +45,7 @@ pub(crate) struct StaleRecordRemover {
 }
 
 impl StaleRecordRemover {
-    /// `client` is for the local Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         client: Client,
         store_records: StoreRecords,
@@ -194,7 +194,7 @@ async fn stop(ecs: Api, task: TaskId, stale_for: Duration) -> anyhow::Result<()>
         "Unreachable for {} s and removed from the Qdrant cluster",
         stale_for.as_secs()
     );
-    // Spawned, so that the stop is logged even if the leader's term ends in the meantime.
+    // Run the request in its own tokio task, so that the stop is logged even if the leader's term ends in the meantime.
     tokio::spawn(async move {
         ecs.stop_task(&task, &reason).await?;
         tracing::info!(

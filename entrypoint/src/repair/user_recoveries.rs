@@ -20,8 +20,8 @@ use crate::qdrant::other_qdrant;
 pub(super) struct UserRecoveries(BTreeMap<PeerId, BTreeMap<CollectionName, usize>>);
 
 impl UserRecoveries {
-    /// Queries every live peer. If a query fails, the peer's previous result is kept, because repairs must not depend
-    /// on telemetry. `client` is for the local Qdrant.
+    /// Queries every live peer for running recoveries. If a query fails, the peer's previous result is kept, because
+    /// repairs must not depend on telemetry. `client` connects to the local Qdrant.
     pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
         self.0.retain(|peer, _| view.alive(*peer));
         let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));

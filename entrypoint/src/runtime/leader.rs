@@ -31,7 +31,7 @@ pub(crate) struct LeaderContext {
     pub from_ecs: bool,
     /// Whether ECS has no room to start a task of the desired revision until another task stops.
     pub at_capacity: bool,
-    /// The generation began with a restore that is not known to be finished.
+    /// Whether the generation began with a restore that may still be running.
     pub restoring: bool,
     /// When this context was observed.
     pub at: Instant,

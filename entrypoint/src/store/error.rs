@@ -125,7 +125,7 @@ pub enum StoreError {
         op: Op,
         /// The file or object.
         path: String,
-        /// The error of the operating system or of S3.
+        /// The underlying OS or S3 error.
         source: io::Error,
     },
     /// A record exceeds [`super::MAX_VALUE`] or another size limit.

@@ -122,8 +122,8 @@ pub trait Store: Send + Sync {
         Ok(())
     }
 
-    /// How long a blob transfer may stall before it counts as hung, if the backend needs longer than the timeout for
-    /// records.
+    /// How long a blob transfer may stall before it counts as hung. A backend overrides this if the timeout for records
+    /// is too short.
     fn blob_timeout(&self) -> Duration {
         Duration::ZERO
     }

@@ -203,8 +203,8 @@ impl StoreRecords {
         Ok((store, own))
     }
 
-    /// Checks that the records that a read did not find have really been deleted. A record that is still listed must
-    /// count as unknown, never as missing.
+    /// Confirms that records that were not found have really been deleted. A record that is still listed must count as
+    /// unknown, never as missing.
     async fn ensure_deleted(&self, unseen: &[Key]) -> Result<(), StoreRecordError> {
         for key in unseen {
             if self.store.is_listed(key).await? {
@@ -256,7 +256,8 @@ impl StoreRecords {
                 Err(error) => return Err(error.into()),
             }
         }
-        // Double-check that there are no manifests, or an empty cluster could be bootstrapped instead of restored.
+        // Double-check that there are no manifests. Overlooking one could bootstrap an empty cluster instead of
+        // restoring the backup.
         let manifests = folders
             .iter()
             .map(|folder| Key::new(format!("{}/{folder}/{}", layout::SETS, layout::MANIFEST)));

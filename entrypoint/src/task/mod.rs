@@ -48,7 +48,8 @@ use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::SharedStatus;
 use crate::store::records::StoreRecords;
 
-/// In a stable cluster, the leader reads the member records from the store once per this many reconcile iterations.
+/// In a stable cluster, the leader reads the member records from the store at this interval, counted in reconcile
+/// iterations.
 const MEMBERS_EVERY: u32 = 10;
 
 /// The dependencies that [`Task::new`] takes.
@@ -210,7 +211,7 @@ impl Task {
     fn pause(&mut self, acted: bool) -> Duration {
         let (shortest, longest) = (self.config.reconcile_interval, self.config.heartbeat);
         if acted {
-            // Observe the effect of the action soon.
+            // Run the next iteration soon, to observe the effect of the action.
             self.last_activity = Instant::now();
             return shortest / 4;
         }
@@ -234,8 +235,8 @@ impl Task {
             && self.memory.verified
             && self.state == NodeState::Member
             && !self.probe_commit
-            // A Qdrant that cannot start makes no test writes, so `probe_commit` alone would miss a quorum loss, and
-            // quorum recovery needs a full read of the store.
+            // No test writes are made while Qdrant cannot start, so `probe_commit` alone would miss a quorum loss.
+            // Quorum recovery needs a full read of the store.
             && self.memory.no_commit.is_zero()
             && self.health.fault().is_none()
     }

@@ -175,7 +175,7 @@ impl Observer {
 
     async fn read(&self, address: IpAddr, probe: Probe, trust: Trust, wanted: Wanted<'_>) -> Seen {
         match probe {
-            // Reading a peer's cluster metadata sends it the API key, so the address must be trusted.
+            // Reading a peer's cluster metadata sends the API key to that peer, so its address must be trusted.
             Probe::Hello(report) if !self.prober.withholds_key(trust) => {
                 let same = wanted.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)

@@ -26,7 +26,7 @@ use crate::task::decision_log;
 use super::planner_settings::{controller_settings, settings};
 use super::{BackupHandles, Task, TaskParts};
 
-/// A closure that gives `$job` fresh clones of the named values at each call.
+/// Builds a closure that clones the named values on each call and then evaluates `$job`.
 macro_rules! cloning {
     ($($name:ident),+ => $job:expr) => {{
         $(let $name = $name.clone();)+

@@ -41,7 +41,8 @@ fn squeezed(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The help may gain flags and change its layout, but must keep the recorded lines. Another test covers `--json`.
+/// The help text may gain flags or change its layout, but must keep the lines in the golden file. Another test covers
+/// `--json`.
 #[test]
 fn the_help_keeps_every_command_flag_and_text() {
     let help = |line: &str| {

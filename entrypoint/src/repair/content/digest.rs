@@ -27,7 +27,7 @@ pub(super) type Tolerances = BTreeMap<String, f64>;
 /// The body of a request to [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PageRequest {
-    /// The peer that must answer; another task may have taken over its address.
+    /// The peer that the request is meant for. Another task may have taken over that peer's address.
     pub peer: PeerId,
     #[serde(flatten)]
     pub(super) shard: ShardRef,
@@ -50,7 +50,7 @@ pub(crate) struct PageDigest {
     pub(super) points: Vec<(PointId, PointDigest)>,
 }
 
-/// Reads and hashes one page. `client` is for the internal port of the local Qdrant.
+/// Reads and hashes one page. `client` connects to the internal port of the local Qdrant.
 ///
 /// # Errors
 /// The request to Qdrant failed.
@@ -174,7 +174,7 @@ impl Canonical {
                 let float = number.as_f64().unwrap_or_default();
                 match (numbers, number.as_i64()) {
                     (Numbers::Payload, Some(integer)) => self.word(b'i', integer.cast_unsigned()),
-                    // This includes integers above `i64::MAX`, which reach other nodes as floats.
+                    // Floats include integers above `i64::MAX`, which other nodes receive as floats.
                     (Numbers::Payload, None) => {
                         self.exact.push(b'f');
                         // Adding zero turns -0.0 into 0.0, which Qdrant treats as the same value.

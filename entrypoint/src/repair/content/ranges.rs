@@ -13,7 +13,7 @@ pub(super) struct IdRange {
 }
 
 impl IdRange {
-    /// Splits the range where a page ended: the part that the page covers, and the rest.
+    /// Splits the id range at the end of a page. Returns the part that the page covers, and the rest.
     pub(crate) fn split(&self, next: Option<PointId>) -> (Self, Option<Self>) {
         let inside = |next: &PointId| self.until.as_ref().is_none_or(|until| next < until);
         match next.filter(inside) {

@@ -24,7 +24,7 @@ use crate::runtime::status::SharedStatus;
 
 /// How many times one page is overwritten before the rewrite fails.
 const ATTEMPTS: u32 = 5;
-/// Point values that were read longer ago than this are stale, and are not written to the replica.
+/// The maximum age of point values that are written to the replica. Older values are stale.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// How long to wait for the controller to mark a replica as incomplete, or to clear that mark.
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);

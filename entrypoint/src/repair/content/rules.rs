@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::digest::Tolerances;
 
-/// The tolerance for cosine vectors. Qdrant normalises them again, with CPU-dependent instructions, when it moves a
+/// The tolerance for cosine vectors. Qdrant normalizes them again, with CPU-dependent instructions, when it moves a
 /// point to another segment or streams it to another replica.
 const COSINE: f64 = 1e-5;
 /// The tolerance for float16 cosine vectors, which are also rounded again, by up to 2^-10 in each component.
@@ -24,7 +24,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// `config` is as `GET /collections/{name}` returns it.
+    /// `config` is the collection's configuration, as returned by `GET /collections/{name}`.
     pub(crate) fn of(config: &Value) -> Self {
         let vectors = config.pointer("/params/vectors");
         let unnamed = vectors.filter(|vectors| vectors.get("size").is_some_and(Value::is_number));

@@ -1,6 +1,6 @@
 //! Compares the replicas of one shard: a scan of all pages, then a majority vote on the pages that were not identical.
 //!
-//! Identical pages stay identical through any transfer, so the scan resumes after an interruption. The vote authorises
+//! A transfer cannot make identical pages differ, so the scan resumes after an interruption. The vote authorizes
 //! repairs, so it restarts whenever the replicas change.
 
 use std::sync::Arc;
@@ -162,7 +162,7 @@ async fn vote_and_act(
     Ok(verdict)
 }
 
-/// [`Reader::confirm`], retried until it succeeds.
+/// Calls [`Reader::confirm`] until it succeeds.
 async fn confirm(
     reader: &mut Reader,
     replicas: &Replicas,

@@ -1,4 +1,4 @@
-//! Tracks how long replicas have been inactive, transfers have been stalled, and replicas have been on peers that Raft
+//! Tracks how long a replica has been inactive, a transfer has been stalled, or a replica has been on a peer that Raft
 //! no longer lists.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use super::unchanged_cluster::UnchangedCluster;
 type ReplicaKey = (CollectionName, ShardId, PeerId);
 type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
 
-/// The timers after one survey, that is, one read of the cluster's state. All start at zero.
+/// The timers as of the last read of the cluster's state. All start at zero.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
     inactive_for: BTreeMap<ReplicaKey, Duration>,
@@ -24,8 +24,8 @@ pub(crate) struct Timers {
     pub cache: UnchangedCluster,
 }
 
-/// The timers while the cluster's state is being read, `step` after the previous read. Timers that this read does not
-/// touch are dropped. A failed read leaves the previous timers unchanged.
+/// The timers that are being updated during a read of the cluster's state; `step` is the time since the previous read.
+/// Timers that this read does not update are dropped. A failed read leaves the previous timers unchanged.
 #[derive(Debug)]
 pub(crate) struct Running<'a> {
     before: &'a Timers,
@@ -36,7 +36,7 @@ pub(crate) struct Running<'a> {
 }
 
 impl Timers {
-    /// Starts updating the timers for a new read of the cluster, `step` after the previous read.
+    /// Starts updating the timers for a new read of the cluster. `step` is the time since the previous read.
     pub(crate) fn run(&self, step: Duration) -> Running<'_> {
         Running {
             before: self,
@@ -189,7 +189,7 @@ mod tests {
             assert_eq!(running.remembered.contains(&name), response.is_err());
             timers = running.end();
         }
-        // The cluster is read once while the collection does not exist.
+        // Simulate one read of the cluster during which the collection does not exist.
         timers = timers.run(SECOND).end();
         assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
     }

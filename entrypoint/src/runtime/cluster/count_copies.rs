@@ -1,5 +1,5 @@
-//! Counts active and missing replicas for metrics and status output. Unlike the repair plan, it also counts the
-//! replicas that belong on missing nodes.
+//! Counts active and missing replicas for metrics and status output. Unlike the repair plan, it also counts replicas as
+//! missing if the node that should hold them does not exist.
 
 use planner::ids::PeerId;
 use planner::repair::cluster_view::{ClusterView, Replica, Shard};

@@ -76,7 +76,7 @@ impl Incomplete {
             let known = self.replicas.entry(shard.clone()).or_default();
             *known = missing_writes::remember(known, found);
         }
-        // Qdrant recovers a Dead replica from any Active one on its own, even from an incomplete one.
+        // Qdrant automatically recovers a Dead replica from any Active replica, even an incomplete one.
         for (shard, copies) in &mut self.replicas {
             let current = view.collection(&shard.collection);
             let transfers = current.into_iter().flat_map(|current| &current.transfers);

@@ -43,8 +43,8 @@ pub(crate) enum SurveyError {
     NotLeader,
 }
 
-/// Reads the cluster's state, `step` after the read that produced `timers`. Returns the view and the updated timers.
-/// Does not check whether Raft can commit.
+/// Reads the cluster's state, and returns the view and the updated timers. `step` is the time since the read that
+/// produced `timers`. Does not check whether Raft can commit.
 pub(crate) async fn survey(
     client: &Client,
     context: &LeaderContext,
@@ -278,7 +278,8 @@ async fn collections(
     if !focused {
         all = settled_collections::take(client, &mut names, timers).await;
     }
-    // The request for parameters covers all collections, so a partial read sends it only if a collection is new.
+    // The request for collection parameters covers all collections, so a partial read of the cluster sends that request
+    // only if a collection is new.
     let is_new = |name: &String| !timers.knows(&name.as_str().into());
     let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {

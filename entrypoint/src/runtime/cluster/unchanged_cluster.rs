@@ -32,8 +32,8 @@ pub(crate) struct UnchangedCluster {
 }
 
 impl UnchangedCluster {
-    /// Returns the cached state if it cannot have changed in the time `step` since the last read. A zero `step`, which
-    /// is used just before changing the cluster, always bypasses the cache.
+    /// Returns the cached state if it cannot have changed since the last read, which was `step` ago. A zero `step`,
+    /// which is used just before changing the cluster, always bypasses the cache.
     pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<CommittedState>> {
         let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
         let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;

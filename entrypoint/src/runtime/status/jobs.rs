@@ -1,4 +1,5 @@
-//! The part of the status that each job writes. All are flattened into `/v1/status`, under their released names.
+//! The parts of the status that the jobs write, one per job. All are flattened into `/v1/status`, under their released
+//! field names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,7 +71,7 @@ pub struct ComparisonStatus {
     /// The shards whose replicas differ.
     #[serde(default)]
     pub divergence: Value,
-    /// The shards that differed in repeated comparisons, which raises an alarm.
+    /// The shards whose replicas differed in repeated comparisons. These shards raise an alarm.
     #[serde(skip)]
     pub diverged: Vec<String>,
     /// Results of replica comparisons that the controller has not processed yet.
@@ -136,7 +137,7 @@ pub struct VerificationStatus {
     /// The messages that backup verification contributes to the `backups_need_attention` alarm.
     #[serde(skip)]
     pub attention: Vec<String>,
-    /// The missing or corrupt restic pack files for which the affected backups have been identified. Pruning is
+    /// The missing or corrupt restic pack files whose affected backups have already been identified. Pruning is
     /// postponed while any other pack file may be damaged.
     #[serde(skip)]
     pub checked_packs: std::collections::BTreeSet<String>,

@@ -285,7 +285,7 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
     };
     let (ours, theirs) = (file("ours"), file("theirs"));
     let failed = |errno| Err(link_error(Op::Publish, "/p", errno));
-    // The inode stored under the key shows whose write succeeded, whether link(2) reported success or failure.
+    // The inode stored under the key determines which writer won, regardless of what link(2) returned.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {
         publish_outcome("/p", &ours, linked, Ok(Some(ours))).unwrap();
     }

@@ -84,7 +84,7 @@ impl Temporary {
         self.name.as_str()
     }
 
-    /// Skips the removal on drop, after the file has been renamed.
+    /// Keeps the file from being removed on drop. Call it after renaming the file.
     pub(super) fn disarm(mut self) {
         self.remove_on_drop = false;
     }

@@ -272,7 +272,7 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
             seen.map(|seen| seen.map(<[u8]>::to_vec)),
         )
     };
-    // The stored bytes show whose write succeeded, whether link(2) reported success or failure.
+    // The stored bytes determine which writer won, regardless of what link(2) returned.
     assert_eq!(
         judge(Err(failed(Errno::EIO)), Ok(Some(b"ours"))).unwrap(),
         Created::Ours

@@ -130,7 +130,7 @@ fn make_root(path: &Path) -> io::Result<()> {
 /// the contents may not be ours, and an empty directory is harmless. A concurrent writer that was about to create a
 /// file there gets ENOENT and has written nothing.
 pub(super) fn prune(root: &Path, prefix: &Prefix) {
-    // The root is not a valid key, which ends the loop.
+    // The loop ends at the root, which is not a valid key.
     let mut folder = Key::new(prefix.as_str());
     while let Ok(key) = folder {
         let parent = key.parent();

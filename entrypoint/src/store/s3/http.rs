@@ -30,7 +30,8 @@ const CONNECTIONS: Connections = Connections {
 };
 /// The timeout for a response, and for each chunk of its body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// An upload's timeout grows by one second per this many bytes. The largest part still fits within the blob timeout.
+/// The assumed minimum upload speed, from which an upload's timeout is computed. The timeout of the largest part still
+/// fits within the blob timeout.
 const BYTES_PER_SECOND: u64 = 512 * 1024;
 
 /// A dedicated thread that drives one store's connections, so that large transfers never delay the main runtime. It

@@ -52,7 +52,7 @@ impl Gate {
         self.0.1.notify_all();
     }
 
-    /// Returns when a call waits at the gate (or has passed it).
+    /// Blocks until a call has reached the gate.
     pub(crate) fn wait_for_arrival(&self) {
         self.wait_until("a call arrives", |state| state.arrived > 0);
     }

@@ -1,9 +1,9 @@
 //! Makes the final backup when the last task stops, and writes the clean-shutdown record.
 //!
-//! Qdrant 1.19 cannot lock out writes, and a failed readiness check only stops clients that respect it. Qdrant is
-//! therefore restarted where no client can reach it, so that every acknowledged write is in the backup.
+//! Qdrant 1.19 cannot block writes, and a failed readiness check only stops clients that respect it. Qdrant is
+//! therefore restarted so that no client can reach it, which ensures that every acknowledged write is in the backup.
 //!
-//! The backup is cancelled if it would run into the time that is reserved for stopping Qdrant.
+//! The backup is canceled if it would run into the time that is reserved for stopping Qdrant.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -263,8 +263,8 @@ impl Task {
     }
 }
 
-/// Qdrant exits twice around a final backup; this chooses which exit to report. A clean first exit has already flushed
-/// the data, so it wins over a second exit that was forced, possibly during startup.
+/// Qdrant exits twice, before and after a final backup; this chooses which exit to report. A clean first exit has
+/// already flushed the data, so it takes precedence over a second exit that was forced, possibly during startup.
 pub(crate) fn better(first: Stopped, second: Option<Stopped>) -> Stopped {
     let clean = |stopped: &Stopped| !stopped.forced && stopped.exit.exit_code() == 0;
     match second {

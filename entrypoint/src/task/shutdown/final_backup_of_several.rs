@@ -1,6 +1,6 @@
 //! Makes one shared final backup when several tasks stop at the same time.
 //!
-//! The backup is cancelled if it would run into the time that is reserved for stopping Qdrant.
+//! The backup is canceled if it would run into the time that is reserved for stopping Qdrant.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -184,7 +184,7 @@ impl Task {
             if verdict != SharedBackupDecision::Out && observed.decision.action == Action::Kill {
                 bail!("{}", observed.decision.reason);
             }
-            // Cancel the backup while any peer still accepts writes, which the backup would miss.
+            // Cancel the backup if any peer still accepts writes, because the backup would miss them.
             let open = matches!(
                 verdict,
                 SharedBackupDecision::Wait(SharedBackupWaits::Open(_))
@@ -256,7 +256,8 @@ impl Task {
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
-            // Measure up to the last probe, so that this duration is comparable to those that the other tasks reported.
+            // Measure the time until the last probe, so that it is comparable to the durations that the other tasks
+            // reported.
             since: shut.map_or(Duration::ZERO, |at| {
                 self.observer.asked().saturating_duration_since(at)
             }),

@@ -61,7 +61,7 @@ impl Task {
             handed_over,
             ..
         } = ended;
-        // Tell the controller that it no longer has to keep this peer in Raft for the sake of its clients.
+        // Tell the controller that clients no longer need this peer to stay in Raft.
         self.shared_status
             .send_modify(|shared_status| shared_status.status.details.lingers = Some(false));
         self.leadership.send_replace(None);
@@ -88,7 +88,8 @@ impl Task {
             .await
             .or(last.map(|last| last.stopped));
         if !missed {
-            // Removing the member record spares the other tasks a timeout. If the store hangs, they just wait longer.
+            // Remove the member record so that the other tasks need not wait for a timeout. If the store hangs, they
+            // just wait longer.
             let left = budget.grace(began.elapsed()).min(self.config.probe_timeout);
             if let Ok(Err(error)) = timeout(left, self.store_records.remove_own_record()).await {
                 tracing::debug!(

@@ -88,7 +88,7 @@ fn nothing_at_first(open: &Opener) {
 fn written_is_read_by_all(open: &Opener) {
     const MIB: usize = 1024 * 1024;
     let (one, two) = (open(), open());
-    // Around the sizes at which stores begin a new part or window.
+    // Test sizes near the boundaries at which a store begins a new upload part or flush window.
     let sizes = [0, 1, 70_001, 8 * MIB - 1, 8 * MIB, 8 * MIB + 1, 17 * MIB];
     let content = bytes(17 * MIB);
     for (n, &size) in sizes.iter().enumerate() {
