@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context as _, bail};
 
-/// A command for the cargo that started this program, so that the same toolchain is used.
+/// Builds a command that runs the same cargo binary that started this program, so that the same toolchain is used.
 pub fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }

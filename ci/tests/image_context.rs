@@ -1,5 +1,5 @@
-//! Checks that `.dockerignore` includes every workspace crate. No lane of `.ci/run` compiles inside the image, so a
-//! missing crate would otherwise go unnoticed.
+//! Checks that `.dockerignore` lets every workspace crate into the build context. No step of `.ci/run` compiles inside
+//! the image, so a missing crate would otherwise go unnoticed.
 
 #[test]
 fn every_crate_reaches_the_build_of_the_image() {

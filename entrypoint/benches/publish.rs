@@ -1,7 +1,7 @@
 //! Measures how fast the directory store writes a large file, compared with `cp` and `sha256sum` on the same data:
 //! `cargo bench -p entrypoint --bench publish -- [DIRECTORY] [MIB]`.
 //!
-//! The two methods alternate in going first, so that background disk load affects both. The store's write is durable,
+//! The two methods take turns running first, so that background disk load affects both. The store's write is durable,
 //! so `cp` is also measured with a `sync` for a fair comparison.
 
 use std::fs::{self, File};

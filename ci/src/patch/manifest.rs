@@ -27,7 +27,7 @@ pub struct Manifest {
     pub drop_when: String,
     /// The Qdrant releases that the patch is known to apply to.
     pub covers: Vec<String>,
-    /// Selects the patch's own tests.
+    /// The `cargo test` selections that run the patch's own tests.
     #[serde(default)]
     pub test: Vec<Test>,
     /// The files that the patch adds.
@@ -79,7 +79,7 @@ pub struct NewFile {
     pub from: String,
     /// The destination path in Qdrant's source tree.
     pub to: String,
-    /// The file contains only tests, so `--tests-only` adds it too.
+    /// Whether the file contains only tests, in which case `--tests-only` adds it too.
     #[serde(default)]
     pub test: bool,
 }
@@ -117,7 +117,7 @@ pub struct Hook {
     /// A pattern that matches in the same scope once upstream has the change. It is checked before `find`.
     #[serde(default)]
     pub upstream_has: Option<String>,
-    /// The hook only declares tests, so `--tests-only` applies it too.
+    /// Whether the hook only declares tests, in which case `--tests-only` applies it too.
     #[serde(default)]
     pub test: bool,
 }

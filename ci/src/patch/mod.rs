@@ -75,7 +75,8 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Apply(options) => {
             let tree = Tree::open(&options.tree)?;
-            // Without git history, only the pinned hash shows that the tree is intact. A patched tree has a state file.
+            // Without git history, only the pinned hash can show that the tree is unmodified. Skip this check if the
+            // tree is already patched, which its state file shows.
             if !options.any_release && !tree.has_history() && State::of(&tree)?.is_none() {
                 source::verify(tree.root(), &pin::read(root)?.releases()).context(
                     "nothing applied; pass --any-release to patch a release that is not pinned",

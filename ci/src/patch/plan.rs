@@ -1,6 +1,6 @@
 //! Computes the new contents of every patched file, or all the reasons why the patches do not apply. Writes nothing.
 //!
-//! `apply` and `rebase` share the verdict on each hook, so `rebase` reports exactly what `apply` would reject.
+//! `apply` and `rebase` evaluate hooks with the same code, so `rebase` reports exactly what `apply` would reject.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub struct Assessment {
     pub detail: String,
 }
 
-/// The files to write and the verdicts behind them.
+/// The files to write, and the verdict on each hook and new file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The new contents of each file, by path in the source tree.
@@ -284,7 +284,8 @@ fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     };
     let ours = match hook.action()? {
         Action::Before(own) | Action::After(own) | Action::Replace(own) => {
-            // Inserted text that is not a valid pattern, such as several statements, is mistaken for upstream's code.
+            // Known limitation: if the hook's inserted text is not a valid pattern (several statements, for example),
+            // it cannot be found and is mistaken for upstream's code.
             places(own.trim_end()).unwrap_or_default()
         }
         Action::Remove | Action::Append(_) => vec![],
@@ -297,7 +298,8 @@ fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     Ok(theirs.map(|place| format!("line {}: upstream has `{has}`", place.line)))
 }
 
-/// Finds the only other function in the file, or same-named scope in another file, with the expected number of matches.
+/// Finds where a hook's target code has moved: another function in the same file, or a scope of the same name in
+/// another file. Exactly one such place must have the expected number of matches.
 fn elsewhere(hook: &Hook, rule: &Rule, tree: &Tree) -> anyhow::Result<Option<String>> {
     let word = rule.fixed_word();
     let mut found = Vec::new();

@@ -41,7 +41,7 @@ pub struct Match {
 pub enum Found {
     /// The scope exists and has these matches, possibly none.
     Places(Vec<Match>),
-    /// The scope does not exist; holds the first missing component.
+    /// The scope does not exist. Holds the first missing component of the scope path.
     NoScope(String),
 }
 
@@ -72,7 +72,7 @@ impl Rule {
         self.pattern.fixed_string().into_owned()
     }
 
-    /// The matches in `source` within `inside`.
+    /// The pattern's matches in `source`, limited to the scope `inside`.
     pub fn find(&self, source: &str, inside: &[String]) -> Found {
         let parsed = RUST.ast_grep(source);
         match scopes(&parsed, inside) {

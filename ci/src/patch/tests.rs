@@ -373,7 +373,7 @@ fn a_tree_without_history_must_match_the_pin() {
         )
     };
 
-    // An added and a modified file are detected, although no patch touches either.
+    // Both an added file and a modified file are detected, although no patch touches either.
     let main = folder.path().join("src/main.rs");
     let whole = fs::read(&main).unwrap();
     fs::write(folder.path().join("src/more.rs"), "").unwrap();

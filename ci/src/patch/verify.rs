@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn tests_that_fail_are_named_with_patch_and_tree_and_those_that_pass_are_not() {
-        // A test's own output imitates the final list of failures.
+        // The test prints output that looks like cargo's final list of failures.
         let tests = "#[test]\nfn good() {}\n\
              #[test]\nfn bad() { println!(\"\\nfailures:\\n    decoy\\n\"); panic!() }\n\
              #[test]\nfn worse() { panic!() }\n";

@@ -1,7 +1,7 @@
 //! `cargo ci probe`: checks the entrypoint's assumptions about unpatched Qdrant code by searching Qdrant's source.
 //!
-//! Probes are defined in `patches/probes/*.toml`. They check names, not behaviour, which the conformance suite covers.
-//! Their purpose is to show quickly what needs review in a new release.
+//! Probes are defined in `patches/probes/*.toml`. They check only names; the conformance suite covers behavior. Their
+//! purpose is to show quickly what needs review in a new release.
 
 use std::collections::BTreeSet;
 use std::fs;

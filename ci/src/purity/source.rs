@@ -5,7 +5,7 @@ use proc_macro2::Span;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, ItemUse, Macro, Path, UseTree};
 
-/// Paths that give access to the outside world. Everything under them is forbidden too.
+/// Rust paths that give access to I/O or other side effects. Everything under them is forbidden too.
 const OUTSIDE: &[&str] = &[
     "std::env",
     "std::fs",

@@ -85,7 +85,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let json = report.json().context("write the report as JSON")?;
     fs::write(&options.json, json).with_context(|| format!("write {}", options.json.display()))?;
     match (report.passed(), report.differences) {
-        // A comparison of the interfaces that could not run is an error, but a failed check takes precedence.
+        // If the interfaces could not be compared, return an error, unless a check has already failed.
         (true, Err(Failure(why))) => bail!("not compared with {pinned_tag}: {why}"),
         (passed, _) => Ok(passed),
     }

@@ -113,7 +113,7 @@ fn router(shared: Shared) -> Router {
         .route("/v1/canary", post(overview_routes::canary))
         .route("/v1/backups", get(requested_backup).post(request_backup))
         .route("/v1/backups/{*file}", get(backup_file))
-        // The route name of the first release. Tasks still use it to call each other.
+        // The first release's name for `/v1/backups`. Tasks still use it to call each other.
         .route("/v1/sets", get(requested_backup).post(request_backup))
         .route(
             "/v1/restores",
@@ -134,7 +134,7 @@ fn router(shared: Shared) -> Router {
             authorize_to_read,
         ));
     Router::new()
-        // The page needs no key because it contains no data. It fetches the data with the user's key.
+        // The status page needs no API key because it contains no data. It fetches the data with the user's key.
         .route("/", get(overview_routes::page))
         // The load balancer routes `/` to Qdrant, so the page needs a second path.
         .route("/status", get(overview_routes::page))

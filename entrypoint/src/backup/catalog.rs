@@ -18,8 +18,8 @@ use planner::records::backup::{BackupOrigin, BackupPlan};
 use super::BackupStore;
 use super::store::UNORDERED;
 
-/// Above this many backups, their records are read in parallel. Retention keeps fewer backups than this, but a store
-/// that is replicated from another may still hold deleted backups.
+/// If there are more backups than this, their records are read in parallel. Retention keeps fewer, but a store that is
+/// replicated from another store may still hold deleted backups.
 const PARALLEL_READ_THRESHOLD: usize = 512;
 
 /// A catalog with an unreadable backup becomes stale after this time. Nothing else would trigger a reload, because no
@@ -227,7 +227,7 @@ impl BackupCatalog {
         self.loaded.is_some_and(fresh)
     }
 
-    /// When the current run of reloads with an unreadable backup began, or `None` if all backups are readable.
+    /// Since when every reload has found an unreadable backup, or `None` if all backups are readable.
     pub(crate) fn unread_since(&self) -> Option<Instant> {
         self.unread_since
     }
@@ -273,7 +273,8 @@ impl BackupCatalog {
         }
     }
 
-    /// Whether the newest automatic backup is unfinished, aborted, incomplete or corrupt. Retention then keeps more.
+    /// Whether the newest automatic backup is unfinished, aborted, incomplete or corrupt. If so, retention keeps more
+    /// backups.
     pub(crate) fn is_failing(&self) -> bool {
         let is_manual = |id| {
             self.details
@@ -289,7 +290,7 @@ impl BackupCatalog {
         })
     }
 
-    /// The input for the backup schedule. Unknown while any backup is unreadable, because it may be the newest.
+    /// The input for scheduling backups. Unknown while any backup is unreadable, because that backup may be the newest.
     pub(crate) fn taken(&self) -> Observed<ScheduledBackups> {
         if let Some(why) = self.unread() {
             return Observed::Unknown(why);
@@ -301,8 +302,8 @@ impl BackupCatalog {
         })
     }
 
-    /// The input for deciding on a backup request. Unknown while any backup is unreadable, because it may belong to
-    /// that request.
+    /// The input for deciding how to handle a backup request. Unknown while any backup is unreadable, because that
+    /// backup may belong to the request.
     pub(crate) fn asked(&self) -> Observed<request::StoredBackups> {
         if let Some(why) = self.unread() {
             return Observed::Unknown(why);

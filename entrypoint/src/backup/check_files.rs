@@ -83,8 +83,8 @@ impl ListedFile<'_> {
         damage_is_a_finding(self.read(backup_store, throttle).await)
     }
 
-    /// Like [`Self::check`], but skips repository chunks that this task verified during the last `within` and whose
-    /// pack has not been reported as missing or corrupt since.
+    /// Like [`Self::check`], but skips repository chunks that this task verified no more than `within` ago, unless
+    /// their pack has since been reported as missing or corrupt.
     pub(super) async fn check_new_chunks(
         &self,
         backup_store: &BackupStore,

@@ -15,12 +15,12 @@ pub enum BackupStoreError {
     /// An error of the underlying store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A record could not be serialised, which is a bug. Nothing was written.
+    /// A record could not be serialized, which is a bug. Nothing was written.
     #[error("cannot serialise backup record {path} as JSON; please report this bug")]
     Encode {
         /// The record's path in the store.
         path: String,
-        /// The serialiser's error.
+        /// The serializer's error.
         source: serde_json::Error,
     },
     /// A record would fail validation when read back, which is a bug. Nothing was written.
@@ -112,7 +112,7 @@ pub enum FileError {
         /// How long the operation has hung.
         since: Duration,
     },
-    /// The operation was not started, because the limit of concurrent files is reached.
+    /// The operation was not started, because the maximum number of files is already being read or written.
     #[error(
         "cannot start I/O on backup file {path}: concurrency limit reached while I/O on {by} is still in progress"
     )]
@@ -122,7 +122,7 @@ pub enum FileError {
         /// One of the other backup files that are being read or written.
         by: String,
     },
-    /// I/O on the file was already aborted, by an earlier error or by a write that was cancelled before it completed.
+    /// I/O on the file was already aborted, by an earlier error or by a write that was canceled before it completed.
     #[error("I/O on backup file {path} was already aborted")]
     Over {
         /// The file's path in the store.

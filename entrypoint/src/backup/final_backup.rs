@@ -178,7 +178,7 @@ impl FinalBackup {
                 Err(NoFinalBackup::Unread(why)) => tracing::debug!(
                     "Cannot read the replicas for the final backup, retrying: {why}"
                 ),
-                // A replica may have moved to another peer while that peer was still reachable.
+                // A replica may have moved to another peer before that peer became unreachable.
                 Err(why) => bail!("{why:#}"),
             }
             tokio::time::sleep(RETRY_DELAY).await;

@@ -14,7 +14,7 @@ use planner::records::backup::{
 use super::BackupStore;
 use crate::log::chain;
 
-/// Converts a record read into a `Result`, in which both an invalid and an unreadable record are errors.
+/// Converts a [`RecordRead`] into a `Result`. Invalid and unreadable records both become errors.
 pub(crate) fn required<R>(read: RecordRead<R>) -> anyhow::Result<Option<R>> {
     match read {
         RecordRead::Good(record) => Ok(Some(record)),
@@ -60,8 +60,8 @@ impl BackupStore {
         }
     }
 
-    /// Reads all records of a backup, and reports read errors per record. Whether the backup is running or being
-    /// restored, and its age, are not stored; the catalog fills those in.
+    /// Reads all records of a backup, and reports read errors per record. The store does not record the backup's age or
+    /// whether it is running or being restored; the catalog fills those in.
     pub async fn folder(&self, backup: BackupId) -> BackupFolder {
         let mut records = BackupFolder {
             under_way: false,

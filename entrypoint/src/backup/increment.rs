@@ -30,7 +30,7 @@ const STATE: &str = "segment.json";
 /// The name of a shard's snapshot file within its directory in the restic snapshot.
 const SHARD: &str = "shard.snapshot";
 
-/// What a task remembers of its last backup of a shard.
+/// The state that a task keeps from its last backup of a shard.
 pub(super) struct Remembered {
     read_whole: Instant,
     contents: Contents,
@@ -80,7 +80,7 @@ pub(super) struct Increment {
 struct Composer {
     folder: PathBuf,
     writer: Writer,
-    /// The segment files that Qdrant may omit as unchanged and has not sent so far.
+    /// The segment files that Qdrant is allowed to omit if unchanged, and that it has not sent yet.
     offered: Contents,
     /// The manifest of the segment that is being read.
     manifest: SegmentManifest,
@@ -256,7 +256,8 @@ impl Composer {
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
                 let now = on_disk(&self.folder, &name);
-                // Once Qdrant has sent a segment it may modify or delete its files, so compare only the inode.
+                // Qdrant may modify or delete a segment's files once it has sent the segment, so compare only the
+                // inode.
                 let is_other_file = now
                     .zip(file.on_disk)
                     .is_some_and(|(now, old)| now.0 != old.0);

@@ -1,6 +1,6 @@
-//! Raises an alarm about collections that disaster recovery skipped or restored from an older backup. The alarm lasts
-//! until the backup that disaster recovery pinned is unpinned. The pin is needed because a client may recreate such a
-//! collection, after which no later backup shows that data is missing.
+//! Raises an alarm about collections that disaster recovery skipped or restored from an older backup. Disaster recovery
+//! pins the affected backup, and the alarm lasts until that backup is unpinned. The pin is needed because a client may
+//! recreate such a collection, after which no later backup shows that data is missing.
 
 use planner::backup::catalog::KnownBackup;
 use planner::backup::folder::RecordRead;

@@ -1,9 +1,9 @@
-//! Deletes the backups that retention no longer keeps. It writes a tombstone, deletes the files, then the plan, and the
-//! tombstone last, so that an interrupted deletion can be recognised.
+//! Deletes the backups that retention no longer keeps. It writes a tombstone, then deletes the files, the plan and
+//! finally the tombstone, so that an interrupted deletion can be recognized.
 //!
-//! Just before its deletion each backup is read again, and must be unchanged since the retention decision. Unrecognised
-//! files are never deleted, so their directory stays too. In retained backups, only the temporary files of interrupted
-//! writes are removed.
+//! Each backup is read again just before it is deleted, and must be unchanged since the retention decision.
+//! Unrecognized files are never deleted, so their directory stays too. In retained backups, only the temporary files of
+//! interrupted writes are removed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -64,8 +64,8 @@ impl Pruner {
     }
 
     /// Deletes some of the expired backups, in a pass that is short enough not to miss a scheduled backup. `ours` is
-    /// the store ID and `running` the Qdrant version. `checked_packs` are the missing or corrupt packs whose effect is
-    /// already reflected in `catalog`. Returns a message for each failure; the next pass retries.
+    /// the store ID and `running` the Qdrant version. `checked_packs` are the missing or corrupt packs whose affected
+    /// backups are already marked in `catalog`. Returns a message for each failure; the next pass retries.
     pub(crate) async fn prune(
         &mut self,
         catalog: &BackupCatalog,
@@ -201,8 +201,8 @@ impl Pruner {
         Ok(left == 0)
     }
 
-    /// Deletes all of a backup except its tombstone. Deletes the tombstone too if it is `settled` and no late files
-    /// have appeared. Returns whether it finished before `end`.
+    /// Deletes everything in a backup except its tombstone. Also deletes the tombstone if `settled` is true and no
+    /// files have been written meanwhile. Returns whether it finished before `end`.
     async fn delete(
         &self,
         decided: &KnownBackup,
@@ -272,7 +272,7 @@ impl Pruner {
         kind == Kind::Tombstoned && since.elapsed() >= settles_after(self.settings.interval)
     }
 
-    /// Lists a batch of the backup's recognised files, and returns whether the listing is complete.
+    /// Lists a batch of the backup's recognized files, and returns whether the listing is complete.
     async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupEntry>, bool)> {
         let inside = self.backup_store.entries_up_to(backup, BATCH).await?;
         let ours = inside.ours.into_iter().map(|(entry, _)| entry);

@@ -17,7 +17,8 @@ use crate::events;
 use crate::log::chain;
 use crate::store::{Op, StoreError};
 
-/// The interval between prunes. A prune also rewrites the index, which gains a file for each shard of each backup.
+/// The interval between prunes. A prune also rewrites the restic index, which grows by one file for each shard of each
+/// backup.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// The delay before a new leader's first prune, because the previous leader may still be pruning.
 const FIRST_PRUNE_DELAY: Duration = Duration::from_secs(3600);
@@ -30,7 +31,7 @@ pub(super) struct RepositoryPruning {
     under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
     /// Why the last prune failed, if the cause needs an operator.
     stuck: Option<String>,
-    /// For each backup that has a restic snapshot but no directory in the store, when that was first noticed.
+    /// The backups that have a restic snapshot but no directory in the store, and when each was first found missing.
     missing_since: BTreeMap<BackupId, Instant>,
 }
 

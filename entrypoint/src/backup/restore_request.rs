@@ -389,8 +389,8 @@ impl RestoreRequests {
         Ok(Taken::Wish(decision))
     }
 
-    /// Accepts the loss of collections that earlier generations had and whose deletion was never recorded. The next
-    /// backup records them as deleted, so backups without them are no longer skipped.
+    /// Accepts the loss of collections that existed in earlier generations and whose deletion was never recorded. The
+    /// next backup records them as deleted, so backups without them are no longer skipped.
     async fn accept_earlier_loss(
         &self,
         ask: &Ask,

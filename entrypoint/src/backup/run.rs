@@ -123,7 +123,7 @@ impl BackupRun<'_> {
         }
         let plan = plan_backup(&order, &seen.view, &seen.described)
             .map_err(|why: NoPlan| anyhow::Error::msg(why).context(format!("backup {backup}")))?;
-        // Check before the uploads start, so that none is wasted.
+        // Check for missing shards before the uploads start, so that no upload is wasted.
         for collection in plan.collections.iter().filter(|_| self.must_be_complete) {
             if let Some(missing) = collection
                 .missing
@@ -217,8 +217,8 @@ impl BackupRun<'_> {
         Ok((manifest, created))
     }
 
-    /// Builds the planner's input for a scheduled backup of all collections, and marks in `seen` the replicas and
-    /// collections that must not be used.
+    /// Builds the planner's input for a scheduled backup of all collections. Also updates `seen` to mark the replicas
+    /// and collections that must not be used.
     async fn order(
         &self,
         backup: BackupId,

@@ -99,8 +99,8 @@ impl Sampler {
         result.inspect_err(failed).ok()
     }
 
-    /// Picks ids from the start of the shard and from random offsets: two integers up to `count`, where most integer
-    /// ids are, and one UUID.
+    /// Picks point ids from the start of the shard and from three random offsets: one UUID, and two integers up to
+    /// `count`, because most integer ids are in that range.
     async fn pick(&self, count: u64) -> Result<Vec<PointId>, Error> {
         let mut ids = Vec::new();
         let number = || PointId::Num(rand::random_range(0..=count));
@@ -118,8 +118,8 @@ impl Sampler {
         Ok(ids)
     }
 
-    /// Reads the points and runs `searches`, each a vector name and the point that supplies the query. `None` searches
-    /// with the dense vectors of the first point.
+    /// Reads the points and runs `searches`. Each search is a vector name and the point whose vector is the query. If
+    /// `searches` is `None`, the dense vectors of the first point are the queries.
     async fn read(
         &self,
         ids: &[PointId],
@@ -196,7 +196,7 @@ pub(crate) fn is_intact(samples: &Samples) -> bool {
 }
 
 fn sum(points: &[Sample], searches: &[Search]) -> Option<Sha256> {
-    // Serialising these types cannot fail.
+    // Serializing these types cannot fail.
     let text = serde_json::to_value((points, searches)).ok()?;
     Some(hashed(&text))
 }

@@ -1,8 +1,8 @@
 //! Serves backup files on the control port, from which the local Qdrant downloads them to recover a shard.
 //!
 //! Only shard files listed in the manifest of a valid backup are served. Qdrant verifies the content against the hash
-//! in the recovery request. A short read aborts the connection, because Qdrant would take a clean end of the stream
-//! for a complete file.
+//! in the recovery request. A short read aborts the connection, because Qdrant would treat a clean end of the stream as
+//! a complete file.
 
 use std::time::Duration;
 
@@ -30,11 +30,11 @@ use crate::log::chain;
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
 pub(super) const ROOT: &str = "/v1/";
 
-/// How long a request queues while the limit of concurrent reads is reached. It is long because Qdrant waits for the
-/// response indefinitely but does not retry, so a rejection fails the shard's recovery.
+/// How long a request may wait for a read slot. It is long because Qdrant waits for the response indefinitely but does
+/// not retry, so a rejection fails the shard's recovery.
 pub(super) const WAIT: Duration = Duration::from_secs(600);
-/// How long a client may stop reading; Qdrant uses the same limit for its own streams. Without it, a frozen client
-/// would hold the file and a read slot forever.
+/// How long a client may pause while reading a response; Qdrant uses the same limit for its own streams. Without it, a
+/// frozen client would hold the file and a read slot forever.
 const IDLE: Duration = Duration::from_secs(300);
 /// The `Retry-After` value of a 503 response, in seconds.
 const LATER: &str = "10";

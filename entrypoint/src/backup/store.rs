@@ -64,7 +64,7 @@ pub struct BackupStore {
 struct Shared {
     place: String,
     call_timeout: Duration,
-    /// How long reading or writing a shard file may make no progress.
+    /// How long reading or writing a shard file may go without progress.
     files: Duration,
     store: Arc<dyn Store>,
     records: Pool,
@@ -150,7 +150,7 @@ impl BackupStore {
         }
     }
 
-    /// A handle that writes files at normal CPU priority, for a backup during which Qdrant no longer serves clients.
+    /// A handle that writes files at normal CPU priority, for a backup taken while Qdrant is closed to clients.
     #[must_use]
     pub fn at_normal_priority(&self) -> Self {
         Self {
@@ -432,7 +432,7 @@ impl BackupStore {
             .await
     }
 
-    /// Like [`BackupStore::open`], but skips repository data that this task has verified in the last `within`.
+    /// Like [`BackupStore::open`], but skips repository data that this task verified no more than `within` ago.
     pub(super) async fn open_unverified(
         &self,
         backup: BackupId,

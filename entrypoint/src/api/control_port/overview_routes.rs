@@ -40,7 +40,7 @@ pub(crate) struct Monitoring {
     /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantMetrics,
     pub ports: Ports,
-    /// The control port, which is the same on every task.
+    /// The control port number, which is the same on every task.
     pub control_port: u16,
     /// The TLS configuration, if TLS is enabled.
     pub tls: Option<Tls>,

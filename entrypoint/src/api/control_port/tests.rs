@@ -395,7 +395,7 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
     let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
     assert_eq!(code, 409, "{text}");
     assert!(text.contains("ops") && text.contains("a move"), "{text}");
-    // With Qdrant unreachable, the request cannot be checked.
+    // While Qdrant is unreachable, a backup request cannot be validated.
     let (base, _board) = start(shared_status(), &[], TIMEOUT).await;
     assert_eq!(post(format!("{base}/v1/sets"), "", ALL).await.0, 503);
 }

@@ -12,7 +12,7 @@ pub enum Kind {
     Gauge,
     /// A value that only rises, until the process restarts.
     Counter,
-    /// A gauge that Qdrant names like a counter.
+    /// A gauge that Qdrant exports under a counter-style name.
     Untyped,
 }
 

@@ -1,5 +1,5 @@
 //! Generates Prometheus rules and CloudWatch alarms from the alarm list. Adds two alarms that tasks cannot raise
-//! themselves: one for missing metrics, and one for when no task is ready.
+//! themselves: no metrics are reported, and no task is ready.
 
 use std::fmt::Write;
 
@@ -55,7 +55,7 @@ pub struct CloudWatch {
     pub treat_missing_data: &'static str,
 }
 
-/// The alarm for when no task reports metrics, which only an external monitor can detect.
+/// The alarm that fires when no task reports metrics, which only an external monitor can detect.
 const NO_METRICS: Entry = Entry {
     name: "no_task_answers",
     severity: Severity::Critical,
@@ -64,7 +64,7 @@ const NO_METRICS: Entry = Entry {
     action: "Check in ECS whether tasks are running, and why the last ones stopped.",
 };
 
-/// The alarm for when tasks report metrics but none is ready.
+/// The alarm that fires when tasks report metrics but none is ready.
 const UNREADY: Entry = Entry {
     name: "no_task_ready",
     severity: Severity::Critical,

@@ -333,7 +333,7 @@ fn a_scrape_of_a_thousand_shards_is_fast() {
     let status = controller(1000);
     text(&status);
     let limit = Duration::from_millis(5);
-    // On a busy machine most attempts are preempted, so one fast attempt is enough.
+    // On a busy machine most attempts are preempted, so the test passes if any one attempt is fast.
     let mut tries = (0..1000).map(|_| {
         let began = Instant::now();
         text(&status);

@@ -139,7 +139,7 @@ impl LeaderJob for PeersFile {
     }
 }
 
-/// Writes `peers.json`, unless the store has been replaced by another cluster's while this task was running.
+/// Writes `peers.json`, unless the store has been replaced with another cluster's store since this task started.
 pub(super) async fn write(
     store: &StoreHandle,
     task: &TaskId,

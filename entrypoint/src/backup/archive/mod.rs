@@ -43,7 +43,7 @@ pub struct Summary {
     pub entries: u64,
     /// The number of segments.
     pub segments: u64,
-    /// The number of unrecognised entries, which a later Qdrant version may add.
+    /// The number of unrecognized entries, which a later Qdrant version may add.
     pub unknown: u64,
 }
 

@@ -17,7 +17,7 @@ use super::{Fault, Summary};
 
 /// JSON files up to this size are parsed. Qdrant's own are a few hundred bytes.
 const MAX_JSON: u64 = 256 * 1024;
-/// A limit on segments, far above any real shard, which has about one per core plus a few during optimization.
+/// The maximum number of segments. A real shard has far fewer: about one per core, plus a few during optimization.
 const MAX_SEGMENTS: usize = 65_536;
 
 const STATE: &str = "segment.json";

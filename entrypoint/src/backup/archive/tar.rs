@@ -30,7 +30,7 @@ pub(super) struct Entry {
     pub(super) size: u64,
 }
 
-/// Where in the archive the reader is.
+/// The parser's current position in the archive's structure.
 #[derive(Debug, Clone, Default)]
 enum State {
     #[default]

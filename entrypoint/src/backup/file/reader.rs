@@ -90,7 +90,7 @@ impl FileReader {
     }
 }
 
-/// The input and the output channels of the reader thread.
+/// The reader thread's input, and the channels for its output.
 struct Order {
     source: Opener,
     key: Key,
@@ -103,7 +103,7 @@ impl Order {
         let reader = match (self.source)(&self.key) {
             Ok(Some(reader)) => reader,
             absent_or_error => {
-                // A failed send, here and below, means that the read was cancelled.
+                // A failed send, here and below, means that the read was canceled.
                 let _ = self.size_sender.send(absent_or_error.map(|_| None));
                 return;
             }

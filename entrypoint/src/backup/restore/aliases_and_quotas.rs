@@ -25,7 +25,7 @@ pub(super) async fn restore_quotas(
     let Some(quotas) = settings.map_err(|error| transient(&error))?.quotas else {
         return Ok(());
     };
-    // Check every peer: a Qdrant version without quotas would stop permanently on this Raft entry.
+    // Check every peer: a Qdrant version without quota support would stop permanently when it applies this Raft entry.
     let info = context.info().await?;
     for peer in info.peers.keys() {
         let qdrant = qdrant_of(&context.client, &info, PeerId(*peer))?;

@@ -59,7 +59,8 @@ pub(super) struct Batch<'a> {
     pub(super) sources: &'a [Source<'a>],
     pub(super) progress: Progress<'a>,
     pub(super) creations: Semaphore,
-    /// This read and `survey` cover all collections, so repeating them for each replica would take quadratic time.
+    /// The collection identities. Like `survey`, they are read for all collections at once, so repeating the read for
+    /// each replica would take quadratic time.
     pub(super) identities: Coalesced<BTreeMap<String, CollectionIdentity>>,
     pub(super) survey: Coalesced<ClusterView>,
     loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,

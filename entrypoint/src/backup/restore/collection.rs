@@ -25,8 +25,8 @@ use crate::backup::describe_collection::api_key;
 use crate::log::chain;
 use crate::runtime::status::SharedStatus;
 
-/// The timeout for replica placement to make progress, and for loaded replicas to become Active with equal point
-/// counts.
+/// How long replica placement may go without progress, and how long loaded replicas may take to become Active with
+/// equal point counts.
 pub(super) const SETTLE: Duration = Duration::from_secs(180);
 
 /// The restore of one collection.
@@ -72,7 +72,8 @@ impl CollectionRestore<'_> {
         config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         let uuid = match self.resumed {
             Some(uuid) => {
-                // An earlier step may have finished this collection and applied its strict mode.
+                // An earlier step may have finished restoring this collection and applied its strict mode, so reset the
+                // strict mode to the setting used at creation.
                 let limits = config.create.get("strict_mode_config").cloned();
                 self.apply_strict_mode(
                     &Recreation {
@@ -143,7 +144,8 @@ impl CollectionRestore<'_> {
             .await
             .map_err(|error| creation_error(name, &error))?;
         let identity = retry_briefly(|| self.identity()).await?;
-        // If the leader has not changed since the name was found unused, this is the collection that was just created.
+        // The name was unused when it was checked, so unless the leader has changed since, this is the collection that
+        // was just created.
         self.context.ensure_current(self.baseline).await?;
         let ours = identity.filter(|identity| carries_mark(identity, self.mark));
         ours.and_then(|identity| identity.uuid).ok_or_else(|| {
@@ -269,7 +271,7 @@ impl CollectionRestore<'_> {
                 if now != placement {
                     (placement, last_move) = (now, observed_at);
                 }
-                // Repair removes no peer once the load has begun, so wait for that here.
+                // Repair does not remove peers once loading has begun, so wait here until it has removed the dead ones.
                 if self.resumed.is_some() {
                     replicas::dead_peers_are_removed(&view)?;
                 }

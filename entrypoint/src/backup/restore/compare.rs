@@ -87,7 +87,8 @@ impl CollectionRestore<'_> {
                     )));
                 }
                 Ok(Agreement::Agrees) => {}
-                // Repair may have overwritten the loaded replicas with shard transfers from a still empty replica.
+                // Repair may have overwritten the loaded replicas with shard transfers from a replica that was still
+                // empty.
                 Ok(Agreement::Differs { restored: 0 }) if self.resumed.is_some() => {
                     return Ok(Counts::Mismatch(format!("shard {shard} is empty")));
                 }

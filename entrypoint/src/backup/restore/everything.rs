@@ -37,7 +37,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long Qdrant must keep rejecting a collection before the cluster serves the others without it.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads this generation's restore record. Returns `None` if it first had to write the record.
+/// Reads this generation's restore record. If the record has to be created first, writes it and returns `None`.
 pub(super) async fn read_or_create_record(
     context: &RestoreContext,
     scope: &ClusterScope,
@@ -270,8 +270,8 @@ impl Restore<'_, RestoreProgress> {
         }
     }
 
-    /// Marks cluster formation as complete once all tasks that ECS wants have joined. Otherwise a service that was
-    /// scaled in before the total loss would wait forever for its former size.
+    /// Marks cluster formation as complete once the service's desired number of tasks has joined. Otherwise a service
+    /// that was scaled in before the total loss would wait forever to reach its former size.
     async fn complete_formation(&self, view: &ClusterView) -> StepResult<()> {
         if !everything::has_all_desired_tasks(view) {
             return Ok(());
@@ -282,7 +282,8 @@ impl Restore<'_, RestoreProgress> {
             .read(client)
             .await
             .map_err(|error| transient(&error))?;
-        // The reconcile loop publishes the identity shortly, as the first record of this generation.
+        // If the cluster identity is missing, the reconcile loop will publish it shortly, as this generation's first
+        // record.
         let ours = formed.filter(|formed| formed.generation == self.scope.generation);
         let formed =
             ours.ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
@@ -296,7 +297,8 @@ impl Restore<'_, RestoreProgress> {
             generation = complete.generation.number,
             complete = true
         );
-        // Force a delay: an immediate next step would run before the reconcile loop sees this write, and repeat it.
+        // Return an error to force a delay. Otherwise the next step would run before the reconcile loop sees this
+        // write, and would repeat the write.
         Err(StepError::Transient(
             "cluster formation is complete; the restore continues shortly".to_owned(),
         ))
@@ -397,8 +399,8 @@ impl Restore<'_, RestoreProgress> {
                 StepError::Transient(format!("backup {backup} does not contain {name}"))
             })?;
             if !entry.complete {
-                // The first release wrote this record without the older backup to use for this collection. Choose the
-                // backups again.
+                // A record written by the first release does not name the older backup to use for an incomplete
+                // collection, so choose the backups again.
                 let record = Some(decision::instead(&self.record));
                 return Ok(Outcome {
                     record,
@@ -423,7 +425,7 @@ impl Restore<'_, RestoreProgress> {
         let (context, record) = (self.context, &self.record);
         let view = context.survey(&self.scope).await?;
         // No task serves clients until cluster formation is complete. If the service has been scaled in, only the
-        // restore can mark it as complete.
+        // restore can mark formation as complete.
         self.complete_formation(&view).await?;
         if !view.service.complete {
             return Err(StepError::Transient(
@@ -461,8 +463,8 @@ impl Restore<'_, RestoreProgress> {
             restore_quotas(context, manifest).await?;
         }
         self.report_shortfalls().await?;
-        // Check again, because the steps above take time. A collection that a stale controller has deleted would not
-        // be restored once the record is finished.
+        // Check the collections again, because the steps above take time. Once the restore is marked as finished, a
+        // collection that a stale controller has deleted would never be restored.
         let uuids = context.uuids().await?;
         if !everything::lost(&view, &uuids, record)?.is_empty() {
             return Err(StepError::Superseded(

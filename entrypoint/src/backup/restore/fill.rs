@@ -27,8 +27,8 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caller {
     Holder,
-    /// Used if a replica is on a task of an older version. Such loads are not tracked, so the collection's restore
-    /// cannot be resumed.
+    /// The controller calls Qdrant if a replica is on a task that runs an older version. Such loads are not tracked, so
+    /// the collection's restore cannot be resumed.
     Controller,
 }
 

@@ -183,9 +183,9 @@ impl Restore<'_, RestoreJob> {
         Ok(job::lost(&view, &uuids, &self.record)?)
     }
 
-    /// Removes the job's token from the restored collections and assigns their aliases; both are idempotent. The token
-    /// is removed first, so that no controller can delete the collections afterwards, even if a stale one overwrites
-    /// the restore record.
+    /// Removes the job's token from the restored collections and assigns their aliases; both steps are idempotent. The
+    /// token is removed first, so that no controller can delete the collections afterward, even if a stale controller
+    /// overwrites the restore record.
     async fn assign_aliases(&self) -> StepResult<()> {
         if let Some(name) = self.lost().await?.first() {
             let why = format!(

@@ -34,7 +34,7 @@ pub(crate) struct LoadRequest {
     pub peer: PeerId,
     /// Qdrant's uuid of the collection.
     pub uuid: String,
-    /// A load to start first. Ignored if the shard already has a load that has not failed.
+    /// A replica load to start before responding. Ignored if the shard already has a load that has not failed.
     pub start: Option<LoadOrder>,
     /// Delays the response while this shard is being loaded.
     pub wait_for: Option<ShardId>,
@@ -119,7 +119,7 @@ impl ReplicaLoader {
     }
 
     async fn start(&self, key: LoadsKey, order: LoadOrder) -> Result<()> {
-        // Any other path could change the host in the URL to which Qdrant sends the API key.
+        // A path without the `/v1/` prefix could change the host of the URL to which Qdrant sends the API key.
         ensure!(
             order.file.starts_with("/v1/"),
             "{:?} is not the path of a backup file",

@@ -140,7 +140,7 @@ impl Restore<'_, RestoreProgress> {
                 by: left_out::PINNED_BY.to_owned(),
                 why: all.join("; "),
             };
-            // An existing pin protects the backup equally well.
+            // If the backup is already pinned, the existing pin is sufficient.
             let pinned = context.backup_store.create(&pin).await;
             pinned.map(drop).map_err(|error| transient(&error))?;
         }

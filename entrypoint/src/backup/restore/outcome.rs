@@ -15,7 +15,7 @@ pub(super) enum StepError {
     Superseded(String),
     /// Qdrant rejects the collection's configuration from the backup.
     Refused(String),
-    /// This task read the backup's data and found it corrupt. This counts towards the backup's retry limit.
+    /// This task read the backup's data and found it corrupt. This counts toward the backup's retry limit.
     Corrupt(BackupId, String),
 }
 

@@ -37,7 +37,7 @@ pub(in crate::backup) async fn unfinished(
     }
 }
 
-/// The backup of this cluster that a manual restore is reading.
+/// The ID of the backup that a manual restore is reading from this cluster's store, if any.
 pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.as_ref().and_then(other_store::own_backup_in_use))

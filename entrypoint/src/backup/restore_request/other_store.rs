@@ -48,7 +48,7 @@ impl RestoreRequests {
             store: Some(source.cluster.clone()),
             ..here.clone()
         };
-        // This cluster's aliases say nothing about the collections of another cluster.
+        // This cluster's aliases do not apply to the collections of another cluster.
         let no_aliases = ExistingCollections::default();
         let not_found = |why| RequestError::NotFound(format!("{why}; {CHECK_NAMES}"));
         let chosen = match reader.manifest(ask, &there, &no_aliases).await {

@@ -187,7 +187,7 @@ impl BackupScheduler {
             );
         }
         let described = describe(&self.client, &view).await;
-        // Describing a collection can fail briefly while a dead peer is being removed.
+        // Reading a collection's configuration can fail briefly while a dead peer is being removed.
         if let Some(what) = undescribed(plan, &described)
             && age < FINISH_WITHIN / 2
         {
@@ -252,7 +252,8 @@ impl BackupScheduler {
     }
 }
 
-/// The name and error of the first collection that could be complete but whose configuration cannot be read now.
+/// The name and read error of the first collection that has no missing shards but whose configuration is currently
+/// unreadable.
 fn undescribed(plan: &BackupPlan, described: &CollectionDescriptions) -> Option<String> {
     let planned = plan.collections.iter();
     let mut planned = planned.filter(|planned| planned.missing.is_empty());

@@ -45,13 +45,14 @@ use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedStatus};
 /// The bounds of the interval at which the scheduler checks the clock or a running backup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, it is not skipped after a
-/// short time.
+/// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, a manual one is not
+/// skipped after a short time.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The delay between attempts to write the repository's key file for a new backup password.
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
-/// The alarm text for a final backup that is likely to time out. It is constant, because a changed text is a new alarm.
+/// The alarm text for a final backup that is likely to time out. The text is constant, because any change to it would
+/// count as a new alarm.
 const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish within the stop timeout, based on how \
                      long the newest backup took: if all tasks are stopped, writes since the newest backup are lost. \
                      Raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often";
@@ -73,7 +74,7 @@ pub(crate) struct Settings {
     pub stop_leaves: Duration,
 }
 
-/// The backup scheduler for one leader term. Its successor recovers its state from the store.
+/// The backup scheduler for one leader term. The next leader's scheduler rebuilds the state from the store.
 pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
@@ -373,7 +374,8 @@ impl BackupScheduler {
     ) -> Result<()> {
         let (ours, running, catalog) =
             (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
-        // Get the already verified suspect packs before the reload, so that the catalog includes the results for them.
+        // Read the list of checked packs before the reload, so that the reloaded catalog includes their verification
+        // results.
         let checked = self
             .shared_status
             .borrow()
@@ -392,7 +394,7 @@ impl BackupScheduler {
         if let Ok(Some(backup)) = reading {
             catalog.mark_in_use(backup);
         }
-        // If the restore record is unreadable, for example from a newer version, any backup may be in use.
+        // If the restore record is unreadable, for example because a newer version wrote it, any backup may be in use.
         if !paused && reading.is_ok() {
             // A failed deletion must not block the next backup.
             let mut problems = self

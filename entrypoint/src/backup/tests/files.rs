@@ -128,7 +128,7 @@ async fn truncated_archive_never_becomes_visible() {
         assert_eq!(error.to_string().lines().count(), 1);
         assert_eq!(bench.files(), [""; 0]);
     }
-    // The name is free for another attempt.
+    // The file name is still available for another attempt.
     write(&bench.backup_store, 0, &bytes).await.unwrap();
 }
 
@@ -356,7 +356,7 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
 #[tokio::test]
 async fn every_step_has_a_timeout() {
     let bytes = small(0);
-    // The store hangs in turn while the file is started, published and read back.
+    // Make the store hang at each step in turn: writing the file, publishing it and reading it back.
     for (op, visible) in [(Op::Write, false), (Op::Publish, true), (Op::Read, true)] {
         let bench = bench(SHORT);
         let gate = Gate::default();

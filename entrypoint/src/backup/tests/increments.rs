@@ -134,7 +134,7 @@ async fn replica_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
     let (bench, mut shard) = (bench(LONG), Shard::of(&["b"]));
     shard.put("a", 5, SIZE);
     shard.back_up(&bench).await;
-    // A restart of Qdrant lowers the version of an unchanged file.
+    // Simulate a Qdrant restart, which can lower the version of an unchanged file.
     shard.files.get_mut("a").unwrap().0 = 4;
     assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
     let file = shard.begin(&bench).await;

@@ -408,7 +408,7 @@ async fn a_file_that_changes_while_it_is_read_breaks_the_connection() {
         );
         until_open(&bench, 0).await;
     }
-    // Control: the same delay without a modification does no harm.
+    // As a control, the download succeeds with the same delay if the file is not modified.
     let bench = bench(LONG);
     lay(&bench, &bytes);
     let (_, came, clean) = taken_while(&bench, || ()).await;

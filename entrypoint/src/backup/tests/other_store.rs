@@ -67,7 +67,8 @@ struct Staging {
 impl Staging {
     async fn new(env: &[(&str, &str)]) -> Self {
         let mut own = store_with(&small(10), OPEN).await;
-        // The fault-injecting store describes itself with a prefix, which would not match its URL.
+        // Use a plain store, because the fault-injecting one adds a prefix to its location, which then does not match
+        // its URL.
         own.backup_store = own.other();
         let (config, (qdrant, keys)) = (config(env), qdrant().await);
         let sources = RestoreSources::new(&config, own.backup_store.clone());
@@ -130,7 +131,7 @@ fn shard_path(job: &RestoreJob) -> String {
 async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     let shard = small(100_000);
     let production = store_with(&shard, OPEN).await;
-    // The default password is tried although this cluster has another one.
+    // The default password is tried even though this cluster is configured with a different one.
     let staging = Staging::new(&[("ENTRYPOINT_BACKUP_PASSWORD", "staging")]).await;
     let trees = || [&production, &staging.own].map(|store| tree(store.dir.path()));
     let before = trees();

@@ -118,7 +118,7 @@ fn whole() -> Vec<u8> {
         .json("segments_manifest.json", "{}")
         .segment(ID);
     let root = format!("segments/{OTHER}/files");
-    // Drop the last file, `segment.json`: it is empty here, but must contain JSON.
+    // Drop the last file, `segment.json`, because the helper writes it empty and it must contain JSON.
     let mut inner = Builder::new(Vec::new());
     inner.sparse(true);
     segment(&mut inner, parts.dir.path(), &root);
@@ -135,7 +135,7 @@ fn whole() -> Vec<u8> {
         .bytes()
 }
 
-/// A small valid archive for other modules' tests, padded with an unrecognised file of `more` bytes. It contains
+/// A small valid archive for other modules' tests, padded with an unrecognized file of `more` bytes. It contains
 /// timestamps, so two calls may return different bytes.
 pub(crate) fn small(more: usize) -> Vec<u8> {
     Parts::new()
