@@ -42,7 +42,7 @@ pub struct Settings {
     pub claim_timeout: Duration,
     /// A generation whose members have all been unreachable for this long is lost.
     pub loss_timeout: Duration,
-    /// How long DNS responses must be stable to be trusted even though they do not list this task. Must exceed the time
+    /// How long DNS responses that do not list this task must be stable before they are trusted. Must exceed the time
     /// that members need to recreate their records in a wiped store.
     pub dns_settle: Duration,
     /// Recover from a quorum loss automatically (rule R8). If false, raise an alarm and wait for an operator.

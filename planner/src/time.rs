@@ -128,7 +128,7 @@ impl Utc {
     }
 }
 
-/// The days of all years before this one, counted from year 1.
+/// The total number of days in all years before this one, starting from year 1.
 fn days_before(year: u64) -> u64 {
     let past = year.saturating_sub(1);
     past * 365 + past / 4 - past / 100 + past / 400

@@ -103,7 +103,8 @@ pub struct BackupPlan {
     pub planned: Utc,
     /// Every collection in the scope.
     pub collections: Vec<PlannedCollection>,
-    /// Collections in earlier backups that are known to be deleted, each with the first backup after its deletion.
+    /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
+    /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
@@ -220,7 +221,8 @@ pub enum PartOutcome {
 pub struct StoredFile {
     /// The snapshot's size in bytes.
     pub bytes: u64,
-    /// The hash of a snapshot stored as a file. In the restic repository, `tree` covers the hashes of all chunks.
+    /// The hash of the snapshot, if it is stored as a file. In the restic repository, the `tree` id serves this
+    /// purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<Sha256>,
     /// The id of the restic tree that holds the snapshot, if it is stored in the repository.
@@ -270,7 +272,7 @@ pub struct BackupManifest {
     pub asked: Option<Requester>,
     /// Which collections the backup covers.
     pub scope: BackupScope,
-    /// The cluster and versions that the data comes from. The controller is the one that finished the backup.
+    /// The cluster and versions that the data comes from. It names the controller that finished the backup.
     pub source: BackupSource,
     /// When the backup was planned.
     pub started: Utc,
@@ -278,7 +280,8 @@ pub struct BackupManifest {
     pub ended: Utc,
     /// The collections in the backup.
     pub collections: Vec<CollectionEntry>,
-    /// Collections in earlier backups that are known to be deleted, each with the first backup after its deletion.
+    /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
+    /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
@@ -325,7 +328,8 @@ pub struct FileEntry {
     pub path: String,
     /// The snapshot's size in bytes.
     pub bytes: u64,
-    /// The hash of a snapshot stored as a file. In the restic repository, `tree` covers the hashes of all chunks.
+    /// The hash of the snapshot, if it is stored as a file. In the restic repository, the `tree` id serves this
+    /// purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<Sha256>,
     /// The id of the restic tree that holds the snapshot. If set, there is no file at `path`.
@@ -362,7 +366,7 @@ impl FileEntry {
     }
 }
 
-/// Whether a shard has exactly the reference that the format requires: a restic tree or a file hash.
+/// Whether a shard's entry has either a restic tree id or a file hash, whichever the record format requires.
 fn storage_matches_format(format: u32, sha256: Option<Sha256>, tree: Option<Sha256>) -> bool {
     let repository = format == REPOSITORY_FORMAT;
     tree.is_some() == repository && sha256.is_none() == repository
@@ -446,7 +450,7 @@ pub struct Tombstone {
     /// The backup being deleted.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// The cluster that owns the backup. Late in a deletion, no other record is left to identify it.
+    /// The cluster that owns the backup. It is stored here because the other records that name it are deleted first.
     pub cluster: StoreId,
     /// When the deletion started.
     pub at: Utc,

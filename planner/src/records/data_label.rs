@@ -12,7 +12,7 @@ use crate::records::{ClaimMode, ClusterIdentity, FORMAT};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// The generation is claimed but not formed. Nothing on the disk has been served to clients.
+    /// The generation is claimed but not formed yet. No data on the disk has been served to clients.
     Founding,
     /// Qdrant is joining a formed generation. It counts as a Raft member as soon as its Raft state has a term.
     Joining,
@@ -34,7 +34,7 @@ pub struct DataLabel {
     pub previous: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation, once formed. Members need it to recreate lost records.
     pub founder: Option<PeerId>,
-    /// How far this disk has progressed in joining the generation.
+    /// How far this disk's Qdrant has progressed in joining the generation.
     pub stage: Stage,
     /// The peers that carried their data into this generation. Non-empty if and only if it started with a quorum
     /// recovery.
@@ -53,14 +53,15 @@ pub struct DataLabel {
     /// The peers that survived the quorum loss but whose data may have been stale when this generation started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
-    /// The generation started with a restore, or inherited one, and this task must not serve until it finishes
-    /// ([`RestoreProgress`](crate::records::RestoreProgress)). Cleared permanently once it has, so that a failed read
-    /// or a restart does not make the task unready again.
+    /// Whether this task must wait for the generation's restore to finish before serving
+    /// ([`RestoreProgress`](crate::records::RestoreProgress)). The restore may be inherited from the previous
+    /// generation. The flag is cleared permanently when the restore finishes, so that a failed read or a restart does
+    /// not make the task unready again.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restore: bool,
-    /// The final backup with which this generation shut down. Written before the store's
-    /// [`CleanShutdown`](crate::records::CleanShutdown) record. Another task may start the next generation at any
-    /// time after that, so this disk never runs in this generation again.
+    /// The id of this generation's final backup. Written before the store's
+    /// [`CleanShutdown`](crate::records::CleanShutdown) record. Another task may start the next generation at any time
+    /// after that, so Qdrant is never started on this disk in this generation again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<BackupId>,
 }
@@ -70,16 +71,16 @@ pub struct DataLabel {
 pub struct HoldMark {
     /// The task that made the quorum recovery claim.
     pub task: TaskId,
-    /// The generation that is claimed.
+    /// The generation being claimed.
     pub claim: GenerationId,
 }
 
 /// Records this task's quorum recovery claim on its disk. Written before the claim is created in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClaimMark {
-    /// The generation that is claimed.
+    /// The generation being claimed.
     pub claim: GenerationId,
-    /// The formed generation that the claimed one follows.
+    /// The formed generation that precedes the claimed one.
     pub previous: GenerationId,
     /// The peers that keep their data, including this one.
     pub survivors: BTreeMap<PeerId, TaskId>,
@@ -87,8 +88,8 @@ pub struct ClaimMark {
     pub missing: BTreeSet<PeerId>,
     /// The last known commit index before the Raft state was reset.
     pub commit: u64,
-    /// Qdrant may have been started with `--reinit`, so this peer never runs in the old generation again, whatever
-    /// the claim's outcome.
+    /// Whether Qdrant may have been started with `--reinit`. If so, this peer never runs in the old generation again,
+    /// even if the claim fails.
     #[serde(default)]
     pub begun: bool,
     /// The survivors whose data may be stale; see [`Claim::behind`](crate::records::Claim::behind).
@@ -150,7 +151,7 @@ impl DataLabel {
         }
     }
 
-    /// The generation that this disk claims and its predecessor; `None` if there is no claim.
+    /// The generation claimed in this data label, and its predecessor; `None` if there is no claim.
     pub fn claims(&self) -> Option<(&GenerationId, Option<&GenerationId>)> {
         match (&self.recovery_claim, self.stage) {
             (Some(mark), _) => Some((&mark.claim, Some(&mark.previous))),
@@ -159,7 +160,7 @@ impl DataLabel {
         }
     }
 
-    /// The mode of this disk's claim. Also used to recreate a claim that the store has lost.
+    /// The mode of the claim in this data label. Also used to recreate a claim that is missing from the store.
     pub fn mode(&self) -> ClaimMode {
         match (
             &self.recovery_claim,
@@ -172,7 +173,7 @@ impl DataLabel {
         }
     }
 
-    /// The cluster identity to record when this disk's claim is formed, with `founder` as the first peer. After a
+    /// The cluster identity to record once the claimed generation has formed, with `founder` as the first peer. After a
     /// quorum recovery, the survivors inherit any unfinished restore.
     pub fn claimed(&self, service: &str, founder: PeerId) -> Option<ClusterIdentity> {
         let (claim, previous) = self.claims()?;

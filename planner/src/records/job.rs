@@ -12,9 +12,9 @@ use crate::time::Utc;
 /// The key of [`RestoreJob`] in Qdrant's cluster metadata.
 pub const JOB_KEY: &str = "entrypoint.restore_job";
 
-/// The field in a collection's metadata that holds the token of the job restoring it. A rollback deletes only
-/// collections with its own token. The field is set at creation (`metadata` of `PUT /collections/{c}`), so an
-/// unfinished collection is never unmarked.
+/// The collection metadata field that holds the token of the job restoring the collection. A rollback deletes only
+/// collections that have the job's token. The field is set at creation (`metadata` of `PUT /collections/{c}`), so an
+/// unfinished collection always has it.
 pub const MARK: &str = "entrypoint.restore_job";
 
 /// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
@@ -32,8 +32,9 @@ pub struct RestoreJob {
     /// The backup to restore.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// The store that holds the backup, if it is another cluster's. Earlier releases refuse a record with this
-    /// field, so they never restore their own backup of the same id. It is dropped when the job ends.
+    /// The store that holds the backup, if it belongs to another cluster. Earlier releases reject a record with this
+    /// field, so they never restore their own backup with the same id by mistake. The field is removed when the job
+    /// ends.
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.
@@ -45,7 +46,7 @@ pub struct RestoreJob {
     pub state: RestoreJobState,
 }
 
-/// Another cluster's store, from which a job restores.
+/// Another cluster's store that a job restores from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceStore {
@@ -97,9 +98,9 @@ pub enum JobCollectionState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NameChange {
-    /// Any existing collection is untouched, and no alias points to the restored one.
+    /// Any existing collection is left untouched, and no alias points to the restored one.
     Nothing,
-    /// No such collection exists. The original name and its former aliases become aliases of the restored one.
+    /// No collection has the original name. That name and its former aliases become aliases of the restored collection.
     Name,
     /// The existing collection stays, and its aliases move to the restored one.
     Switch,
@@ -116,13 +117,13 @@ pub enum NameChange {
 pub enum RestoreJobState {
     /// Collections are being restored. No alias points to them yet.
     Running,
-    /// Aliases are being assigned. From here on, the restored collections are never deleted.
+    /// Aliases are being assigned. From this phase on, the restored collections are never deleted.
     Naming,
-    /// The job is being rolled back for this reason.
+    /// The job is being rolled back. Holds the reason.
     Undoing(String),
     /// The job succeeded.
     Finished,
-    /// The job failed for this reason. Its collections are deleted, unless it was cancelled while assigning aliases.
+    /// The job failed. Holds the reason. Its collections are deleted, unless it was canceled while assigning aliases.
     Failed(String),
 }
 

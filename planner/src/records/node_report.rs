@@ -13,7 +13,7 @@ use crate::records::backup::ids::BackupId;
 /// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WantedService {
-    /// `family:revision` of the primary deployment. Compared by equality, never by number.
+    /// `family:revision` of the primary deployment. Revisions are only compared for equality, never ordered by number.
     pub revision: String,
     /// The desired count.
     pub tasks: u32,
@@ -21,12 +21,13 @@ pub struct WantedService {
     /// A running task must stop first.
     #[serde(default)]
     pub full: bool,
-    /// The ids of the primary ECS deployment and of this task's; `None` if the task role may not call `DescribeTasks`.
+    /// The ids of the primary ECS deployment and of this task's deployment; `None` if the task role is not allowed to
+    /// call `DescribeTasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployments: Option<Deployments>,
 }
 
-/// The ids of the primary deployment and of the task's own. They can differ even if their revisions are equal.
+/// The ids of the primary deployment and of the task's own deployment. They can differ even if the revisions are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Deployments {
     /// The deployment that ECS is rolling out.
@@ -67,8 +68,8 @@ pub struct NodeDetails {
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,
-    /// The task's Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005). Older
-    /// images do not report it.
+    /// Whether the task's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
+    /// 0005). Older images do not report this.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub write_fence: bool,
     /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
@@ -77,7 +78,7 @@ pub struct NodeDetails {
     /// When ECS created the task, in Unix milliseconds on the ECS clock.
     #[serde(default)]
     pub created: Option<u64>,
-    /// The number of tasks that this task's configuration asks for.
+    /// The cluster size (number of tasks) in this task's configuration.
     #[serde(default)]
     pub size: Option<u32>,
     /// The service's desired state from the task's latest ECS API call.
@@ -99,16 +100,17 @@ pub struct NodeDetails {
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lingers: Option<bool>,
-    /// Set by the leader: a task whose Qdrant is hung and that may report unready, because replacing it loses no data.
+    /// Set by the leader: the task with a hung Qdrant that is allowed to report unready, because replacing it loses no
+    /// data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unready: Option<TaskId>,
-    /// For how many milliseconds the task's Qdrant has been closed to clients. It will acknowledge no further writes.
+    /// How long the task's Qdrant has been closed to clients, in milliseconds. It will acknowledge no further writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shut: Option<u64>,
     /// The Raft commit index of the task's Qdrant.
     #[serde(default)]
     pub commit: Option<u64>,
-    /// None of the task's probe writes has committed for the loss timeout.
+    /// Whether the task's probe writes have failed to commit for the entire loss timeout.
     #[serde(default)]
     pub quorum_lost: bool,
     /// Why the task's data is not being served, and what the task is waiting for.
@@ -125,7 +127,7 @@ pub struct NodeDetails {
     pub health: NodeHealth,
 }
 
-/// What a task has found by inspecting its own Qdrant.
+/// The results of a task's health checks on its own Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeHealth {
     /// Why Qdrant is not serving even though it responds.
@@ -194,7 +196,8 @@ pub struct RecoveryStatus {
     /// The task's own open quorum recovery claim, as read back from the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<RecoveryClaim>,
-    /// The claim for which the task's Qdrant is stopped. It stays stopped until the claim has an outcome.
+    /// The quorum recovery claim that caused the task to stop its Qdrant. Qdrant stays stopped until the claim succeeds
+    /// or fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rests_for: Option<Token>,
 }
@@ -202,9 +205,9 @@ pub struct RecoveryStatus {
 /// A quorum recovery claim, as reported by its claimant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecoveryClaim {
-    /// The generation that is claimed.
+    /// The generation being claimed.
     pub claim: GenerationId,
-    /// The formed generation that the claimed one follows.
+    /// The formed generation that precedes the claimed one.
     pub previous: GenerationId,
     /// The peers that keep their data, with their tasks.
     #[serde(deserialize_with = "by_peer")]
@@ -241,7 +244,7 @@ pub struct MemberRecord {
     pub state: NodeState,
     /// The address at which the task serves `/v1/hello` and Qdrant's API.
     pub address: IpAddr,
-    /// The generation that the task belongs to or joins.
+    /// The generation that the task belongs to or is joining.
     pub generation: Option<GenerationId>,
     /// The disk holds quarantined data, so the task does not count as empty for the total-loss rule (R7).
     #[serde(rename = "aside")]
@@ -278,7 +281,8 @@ pub struct NodeReport {
     /// leader succeeds, whereas a join without a leader blocks for ten seconds.
     #[serde(default)]
     pub leads: bool,
-    /// The task has confirmed that its data belongs to the current cluster (R6). Only then can it vouch for others.
+    /// The task has confirmed that its data belongs to the current cluster (R6). Only then can other tasks rely on it
+    /// to confirm theirs.
     #[serde(default)]
     pub verified: bool,
     /// The peers in the task's Raft configuration; empty unless it is a member.

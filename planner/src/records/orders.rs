@@ -14,7 +14,8 @@ use crate::ids::{PeerId, TaskId};
 pub struct ControllerOrders {
     /// Format of this record.
     pub format: u32,
-    /// The permission (to join, serve or quarantine) that one task currently holds. There is at most one at a time.
+    /// The permission (to join, serve or quarantine its data) that is currently granted to a task. There is at most one
+    /// at a time.
     #[serde(default)]
     pub grant: Option<Grant>,
     /// The task being drained. There is at most one at a time.
@@ -72,7 +73,7 @@ pub enum DrainReason {
     /// The service has more tasks than its desired count.
     #[display("there are more tasks than desired")]
     Surplus,
-    /// The task belongs to an earlier deployment, and the service has one task more than its desired count.
+    /// The task belongs to an earlier deployment, and the service has one more task than its desired count.
     #[display("a newer deployment replaces it")]
     Revision,
     /// ECS reports that protected tasks block the deployment, and no newer task is running.

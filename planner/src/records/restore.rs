@@ -65,9 +65,9 @@ pub enum CollectionProgress {
 impl RestoreProgress {
     /// Whether the restore into the generation of `label` is finished.
     ///
-    /// The cluster metadata lives as long as the Raft state, and quorum recovery preserves it. A record of an earlier
-    /// generation therefore counts after quorum recovery; otherwise the survivors would never see their restore as
-    /// finished. In a generation that started empty only its own record counts, because any other comes from a stale
+    /// The cluster metadata lives as long as the Raft state, and quorum recovery preserves it. After a quorum recovery,
+    /// a record from an earlier generation is therefore accepted; otherwise the survivors would never see their restore
+    /// as finished. A generation that started empty accepts only its own record, because any other comes from a stale
     /// writer.
     pub fn is_finished_for(&self, label: &DataLabel) -> bool {
         let ours = self.generation == label.generation;

@@ -47,7 +47,7 @@ pub enum RepairAction {
         /// The lost shards.
         shards: BTreeSet<ShardRef>,
     },
-    /// Removes a dead peer without replicas from Raft. Never uses `force`.
+    /// Removes a dead peer from Raft once it has no replicas. Never uses `force`.
     RemovePeer {
         /// The dead voter.
         peer: PeerId,
@@ -58,8 +58,8 @@ pub enum RepairAction {
         /// The dead peer.
         peer: PeerId,
     },
-    /// Removes the replicas that Qdrant still lists on a peer that quorum recovery excluded from Raft. Each shard
-    /// has a healthy replica elsewhere or is recorded as lost. Qdrant only allows this as a forced peer removal.
+    /// Removes the replicas that Qdrant still lists on a peer that was excluded from Raft by quorum recovery. Each
+    /// shard has a healthy replica elsewhere or is recorded as lost. Qdrant only allows this as a forced peer removal.
     ForgetUnlisted {
         /// The former member.
         peer: PeerId,
@@ -145,9 +145,9 @@ pub enum Purpose {
     },
     /// The replica is missing data that other replicas have.
     Lacks(MissingData),
-    /// The replica has not become Active in this long.
+    /// The replica has failed to become Active for the given duration.
     NotRecovering(Duration),
-    /// The shard has an extra replica because a replaced one came back.
+    /// The shard has an extra replica, because a replica came back after it had been replaced.
     OneTooMany,
     /// The peer is being drained.
     Leaving,
@@ -168,14 +168,14 @@ pub enum Purpose {
     EvenBytes(u64, u64),
     /// The collection's replication factor, given here, is below the one configured for the service.
     FactorTooLow(u32),
-    /// Enough peers hold data or are ready to keep a quorum if the new peer fails.
+    /// A new peer can join safely: even if it fails, the peers that hold data or are ready still form a quorum.
     Carried {
         /// Peers that hold data or are ready.
         settled: usize,
         /// All Raft members.
         listed: usize,
     },
-    /// Every shard is as fully replicated as the number of peers allows.
+    /// Every shard is fully replicated, as far as the number of peers allows.
     Complete {
         /// Tasks that are ready.
         ready: usize,
@@ -185,9 +185,10 @@ pub enum Purpose {
         /// Tasks that are ready.
         ready: usize,
     },
-    /// The task's Qdrant cannot run with its data, for this reason, and its shards have healthy replicas elsewhere.
+    /// The task's Qdrant cannot run with its data, and its shards have healthy replicas elsewhere. Holds the reason why
+    /// it cannot run.
     CannotRun(String),
-    /// A task must be drained, for this reason.
+    /// A task must be drained. Holds the reason.
     ToGo(DrainReason),
     /// The drain is no longer needed.
     ReasonGone,
@@ -197,7 +198,7 @@ pub enum Purpose {
     Emptied,
     /// The drained task has received new replicas.
     HoldsAgain,
-    /// ECS has not stopped the drained task in this long.
+    /// ECS has still not stopped the drained task after the given duration.
     NotEnded(Duration),
     /// The task has used its permission to join, serve or quarantine its data.
     Used,
@@ -205,7 +206,7 @@ pub enum Purpose {
     OutOfPlace,
     /// The task has not been seen for this long.
     OutOfSight(Duration),
-    /// The task has not used its permission in this long, so another task gets a turn.
+    /// The task has not used its permission for the given duration, so another task gets a turn.
     Unused(Duration),
 }
 

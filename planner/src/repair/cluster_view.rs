@@ -58,7 +58,8 @@ pub struct ServiceView {
     /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
     /// rejoined yet.
     pub survivors: BTreeSet<PeerId>,
-    /// Peers that are not in Raft but on which Qdrant still lists replicas, and for how long by the local clock.
+    /// Peers that are not in Raft but on which Qdrant still lists replicas, each with how long this has lasted on the
+    /// local clock.
     pub unlisted: BTreeMap<PeerId, Duration>,
     /// Shards known to be small enough for a peer to transfer several at once.
     pub small: BTreeMap<CollectionName, BTreeSet<ShardId>>,
@@ -69,7 +70,8 @@ pub struct ServiceView {
 }
 
 impl ServiceView {
-    /// Whether the primary deployment replaces this task; `None` while a revision is unknown.
+    /// Whether this task is outdated, so that the primary deployment will replace it; `None` while a revision is
+    /// unknown.
     pub(crate) fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
         let other_revision = task.revision.as_ref()? != self.wanted_revision.as_ref()?;
         let own = task
@@ -162,7 +164,7 @@ pub struct Replica {
     pub state: ReplicaState,
     /// The replica's size, if known.
     pub bytes: Option<u64>,
-    /// How long the replica has not been Active, by the local clock; zero if it is Active.
+    /// How long the replica has been in a state other than Active, measured on the local clock; zero if it is Active.
     pub inactive_for: Duration,
     /// The data that this replica is known to be missing compared with the others.
     pub missing_data: Option<MissingData>,
@@ -171,7 +173,7 @@ pub struct Replica {
 /// A replica state, reduced to what the planner distinguishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaState {
-    /// Fully synchronised and serving reads and writes.
+    /// Fully synchronized and serving reads and writes.
     Active,
     /// Any other state, including those that this version does not know.
     Other(String),
@@ -235,12 +237,12 @@ impl ClusterView {
         all.filter_map(|(name, collection)| Some((name, collection.known()?)))
     }
 
-    /// One collection, when it could be read.
+    /// The given collection, if it could be read.
     pub fn collection(&self, name: &CollectionName) -> Option<&Collection> {
         self.collections.known()?.get(name)?.known()
     }
 
-    /// One shard, when its collection could be read.
+    /// The given shard, if its collection could be read.
     pub fn shard(&self, shard: &ShardRef) -> Option<&Shard> {
         self.collection(&shard.collection)?.shards.get(&shard.shard)
     }
@@ -267,8 +269,8 @@ impl ClusterView {
         }
     }
 
-    /// Treats Active replicas that their own node could not load as not Active. They are due for a transfer at once,
-    /// because Qdrant repairs such a replica only after a write has failed on it.
+    /// Treats an Active replica as not Active if its node could not load it. It needs a transfer immediately, because
+    /// Qdrant repairs such a replica only after a write has failed on it.
     pub fn mark_unloaded(&mut self) {
         let Observed::Known(all) = &mut self.collections else {
             return;
@@ -352,7 +354,7 @@ impl ClusterView {
         }
     }
 
-    /// The live peer that runs in this task.
+    /// The live peer that runs in the given task.
     pub(crate) fn peer_of(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
         let mut peers = self.peers.iter();
         let peer =
@@ -360,8 +362,9 @@ impl ClusterView {
         Some((*peer.0, peer.1))
     }
 
-    /// The desired task count, if it is reliable enough to enforce: it comes from ECS, or from the newest task during
-    /// a rolling update. Without ECS, additional tasks of a single revision mean that the service was scaled out.
+    /// The desired task count, if it is reliable enough to enforce: it comes from ECS, or from the newest task during a
+    /// rolling update. Without the ECS API, extra tasks are assumed to be a scale-out if all tasks have the same
+    /// revision.
     pub fn limit(&self) -> Option<usize> {
         let peers = self
             .peers
@@ -413,12 +416,12 @@ pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
 
 impl Peer {
     /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
-    /// towards the desired replicas and receive new ones.
+    /// toward the desired replica count and receive new replicas.
     pub(crate) fn is_eligible(&self) -> bool {
         self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
     }
 
-    /// Whether the peer is alive and either holds data or is ready, unlike one that has only just joined.
+    /// Whether the peer is alive and either holds data or is ready. This excludes a peer that has only just joined.
     pub fn is_settled(&self, holds: bool) -> bool {
         self.liveness == Liveness::Alive && (self.details.ready || holds)
     }

@@ -1,7 +1,7 @@
 //! The controller's alarms: unavailable shards and stuck repairs.
 //!
-//! The reason for a wait keeps changing (refused, attempted, backing off), so an alarm tracks the subject of the
-//! wait rather than its reason. The repair plan shows the reasons.
+//! The reason why a repair is waiting keeps changing (refused, attempted, backing off), so an alarm tracks the affected
+//! shard, peer or other subject instead. The repair plan shows the reasons.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use crate::repair::plan::RepairPlan;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::waiting::Waiting;
 
-/// Consecutive failures of an action that raise an alarm. With backoff, they take about ten minutes.
+/// The number of consecutive failures of an action that raises an alarm. With backoff, they take about ten minutes.
 const FAILURES_FOR_ALARM: u32 = 6;
 
 /// The subject of a stuck or failing repair.
@@ -28,7 +28,7 @@ pub enum ConcernSubject {
     /// The replicas of a shard.
     #[display("shard {_0}")]
     Shard(ShardRef),
-    /// A peer that neither serves nor can be removed.
+    /// A peer that is not serving but cannot be removed.
     #[display("peer {_0}")]
     Peer(PeerId),
     /// A collection that cannot be read or changed.
@@ -79,7 +79,7 @@ pub enum Concern {
         "dead peer {_0} held the only replica of a shard, and the new task with the same IP address cannot join until ENTRYPOINT_LOST_COPY_TIMEOUT expires: stop that task so that ECS starts one with another address"
     )]
     Occupied(PeerId),
-    /// The controller has been waiting on this subject for too long.
+    /// The repair of this subject has been blocked for too long.
     #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
     Stuck(ConcernSubject),
     /// The controller's requests to Qdrant for this subject keep failing.
@@ -129,8 +129,8 @@ impl Concerns {
         );
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
-        // Pause the timers of stuck repairs while the controller is paused, or while they are queued behind a transfer
-        // that is not known to be stalled. A transfer's own timer only stops while the controller is paused.
+        // The timers of stuck repairs stop while the controller is paused, or while the repairs are queued behind a
+        // transfer that is not known to be stalled. A transfer's own timer only stops while the controller is paused.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.grace_period);
@@ -151,7 +151,8 @@ impl Concerns {
             }
             self.all.entry(concern).or_default().unseen = Duration::ZERO;
         }
-        // Keep a problem through short gaps: the plan omits it while an action is attempted or a reply is late.
+        // Keep tracking a problem that disappears briefly: the plan omits it while an action is attempted or a reply is
+        // late.
         self.all
             .retain(|_, timer| timer.unseen < settings.sight_timeout);
     }
@@ -171,7 +172,7 @@ impl Concerns {
             Concern::Unavailable(_) | Concern::ClusterUnreadable | Concern::Occupied(_) => {
                 timer.age >= settings.grace_period
             }
-            // Qdrant reports progress for only one transfer method, so allow transfers much longer.
+            // Qdrant reports progress for only one transfer method, so give transfers a much longer timeout.
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
                 timer.age >= settings.lost_copy_timeout.saturating_mul(4)
             }
@@ -280,7 +281,7 @@ fn purpose(action: &RepairAction) -> ConcernSubject {
         | RepairAction::ForgetUnlisted { peer }
         | RepairAction::RemoveLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer } => ConcernSubject::Peer(*peer),
-        // A task that is waiting for its turn is refused the permission in every iteration.
+        // The permission is refused in every iteration while the task waits for its turn.
         RepairAction::Grant(_) => ConcernSubject::Readiness,
         RepairAction::Withdraw(_) => ConcernSubject::Orders,
         RepairAction::Drain(_)

@@ -16,13 +16,13 @@ use crate::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, Missin
 
 /// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
-/// A replica that differs from the majority on at most this many points has them overwritten one by one. A transfer
+/// If a replica differs from the majority on at most this many points, they are overwritten one by one. A transfer
 /// would copy the whole shard, including any point that became corrupt on the source after the scan read it.
 pub const FEW_POINTS: u64 = 1000;
-/// The tolerance for payload floats, in units in the last place. Qdrant stores payloads as JSON and does not parse
-/// floats exactly, so each rewrite of a segment can change a float slightly.
+/// The tolerance for payload floats, in units in the last place (ULPs). Qdrant stores payloads as JSON and does not
+/// parse floats exactly, so each rewrite of a segment can change a float slightly.
 const FLOAT_DRIFT: u64 = 64;
-/// The maximum number of points without a majority that an alarm lists.
+/// An alarm lists at most this many points that have no majority value.
 const NAMED_UNDECIDED: usize = 20;
 /// The maximum number of outvoted points that an alarm lists for each replica.
 const NAMED_OUTVOTED: usize = 3;
@@ -30,7 +30,7 @@ const NAMED_OUTVOTED: usize = 3;
 /// A digest of one point on one replica. It is part of the wire format between tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PointDigest {
-    /// A hash of everything that Qdrant preserves exactly, the id included.
+    /// A hash of everything that Qdrant preserves exactly, including the id.
     pub hash: u64,
     /// The bit patterns of the floats in the payload, which are compared with a tolerance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -128,7 +128,7 @@ pub struct Candidates<Id> {
 #[derive(Clone, Debug)]
 struct Candidate {
     values: Values,
-    /// Reads in a row that showed `values`, with no write pending between them.
+    /// The number of consecutive reads that returned `values`, with no write pending between them.
     reads: u32,
     changed: bool,
 }
@@ -138,7 +138,7 @@ struct Candidate {
 pub struct Confirmed<Id> {
     /// The points that differ.
     pub differing: BTreeMap<Id, Values>,
-    /// The points that clients updated so often that the reads showed them neither equal nor stably different.
+    /// The points that clients updated too often to tell whether the replicas agree on them.
     pub changing: BTreeSet<Id>,
 }
 
@@ -168,8 +168,8 @@ impl<Id: Ord> Candidates<Id> {
         Some((first, ids.next_back().unwrap_or(first)))
     }
 
-    /// Records the points that differ in another read of [`Self::open_range`]. `drained` means that every replica has
-    /// applied all earlier writes since the previous read, and hides no unoptimized points.
+    /// Records the points that differ in another read of [`Self::open_range`]. `drained` means that, since the previous
+    /// read, every replica has applied all earlier writes, and that `prevent_unoptimized` is not hiding any points.
     pub fn reread(&mut self, mut differing: BTreeMap<Id, Values>, drained: bool) {
         self.points.retain(|id, point| {
             let Some(values) = differing.remove(id) else {
@@ -221,7 +221,7 @@ impl Points {
     }
 }
 
-/// The votes on all points of a shard that differ.
+/// The vote results for all points on which a shard's replicas differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
     replicas: BTreeSet<PeerId>,
@@ -243,18 +243,19 @@ pub enum Verdict {
     Equal,
     /// No point differs, but some were written too often to compare, or writes were missed during the scan.
     Inconclusive,
-    /// Many points differ, and another replica is in the majority on all of them. Transfers replace these replicas.
+    /// Many points differ, and another replica has the majority value for all of them. The given replicas are replaced
+    /// by shard transfers.
     Replace(Replaced),
     /// Few points differ, or a transfer would destroy a value that was not outvoted. This replica's outvoted
     /// points are overwritten one by one.
     Rewrite(PeerId),
-    /// Points differ, but the vote justifies no automatic repair, so only an alarm is raised.
+    /// Points differ, but the vote does not justify an automatic repair, so only an alarm is raised.
     Alarm,
 }
 
 impl Tally {
-    /// Creates an empty tally. `marks` are the replicas marked as incomplete now, and `at_scan` those that were when
-    /// the scan of all points began.
+    /// Creates an empty tally. `marks` lists the replicas that are currently marked as incomplete, and `at_scan` those
+    /// that were marked when the scan of all points began.
     pub fn new(
         replicas: BTreeSet<PeerId>,
         marks: IncompleteReplicas,

@@ -1,8 +1,8 @@
-//! Tracks shards whose Active replicas differ in their clocks.
+//! Tracks shards whose Active replicas have different clock ticks.
 //!
-//! One comparison proves nothing: a write may be in flight. A replica is behind if two comparisons in a row
-//! show the same older tick ([`missing_writes::behind`]). That is a suspicion at first, and a divergence when
-//! it persists. Unknown clocks are evidence neither for nor against.
+//! One comparison proves nothing: a write may be in flight. A replica is behind if two comparisons in a row show the
+//! same older tick ([`missing_writes::behind`]). The shard is then suspect, and counts as diverged if this persists. A
+//! comparison with unknown clocks is inconclusive.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ pub struct Divergence {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ShardState {
-    /// Each replica's clock ticks in the previous comparison; `None` if that was interrupted.
+    /// Each replica's clock ticks in the previous comparison; `None` if that comparison was interrupted.
     ticks: Option<BTreeMap<PeerId, Ticks>>,
     differing: Difference,
     /// How many comparisons in a row found `differing`.
@@ -86,7 +86,7 @@ impl Divergence {
         let verdict = match state.streak {
             0 => DivergenceState::Equal,
             LOOKS.. => DivergenceState::Diverged,
-            // A divergence lasts until the clocks are seen equal.
+            // A shard stays diverged until a comparison finds its clocks equal.
             _ => state.verdict.max(DivergenceState::Suspect),
         };
         (std::mem::replace(&mut state.verdict, verdict) != verdict).then(|| Change {

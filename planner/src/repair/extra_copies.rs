@@ -65,7 +65,7 @@ pub fn observe(
     });
 }
 
-/// The shard's desired replica count once every peer that may come back has done so.
+/// The shard's desired replica count, assuming that all temporarily unavailable peers come back.
 fn wanted(view: &ClusterView, shard: &ShardRef) -> usize {
     let peers = view.peers.values().filter(|peer| may_stay(peer)).count();
     let collection = view.collection(&shard.collection);

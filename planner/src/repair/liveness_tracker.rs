@@ -1,7 +1,7 @@
 //! The failure detector: derives each peer's liveness from successive observations. Every member runs it, so that a
 //! newly elected controller does not have to restart the timeouts.
 //!
-//! Durations add up the time between this task's own iterations, and reset if this task was itself suspended.
+//! The timers accumulate the time between this task's own iterations, and reset if this task itself was suspended.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

@@ -55,9 +55,9 @@ pub struct Measure {
     pub single: u64,
     /// Missing replicas.
     pub missing: u64,
-    /// Replicas on live peers that are not Active.
+    /// Non-Active replicas on live peers.
     pub recovering: u64,
-    /// Extra replicas left after a replaced one came back.
+    /// Extra replicas that exist because a replica came back after it had been replaced.
     pub extra: u64,
     /// Replicas that are proven to be missing data.
     pub incomplete: u64,

@@ -18,8 +18,8 @@ use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::first_under_replicated;
 
-/// A requested transfer that is still not visible after this long has failed between two observations, because Qdrant
-/// acknowledges a transfer only after applying it.
+/// If a requested transfer is still not visible after this long, it must have failed between two observations, because
+/// Qdrant acknowledges a transfer only after applying it.
 const TRANSFER_VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The controller's state between iterations.
@@ -115,7 +115,7 @@ impl ControllerMemory {
         self.observe_orders(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
-            // An action that is being retried is not idle, however long it takes to fail.
+            // Do not advance the idle timer while the action is being retried, however long the attempt takes.
             if failures.left.is_zero() && !tried.contains(action) {
                 failures.idle = failures.idle.saturating_add(step);
             }
@@ -275,7 +275,7 @@ impl ControllerMemory {
             .map(|(action, _)| action)
     }
 
-    /// A requested action whose effect is not visible yet. No new action starts until it is.
+    /// A requested action whose effect is not visible yet. No new action starts until the effect is visible.
     pub fn unseen(&self) -> Option<(&RepairAction, Duration)> {
         let unseen = self.asked.iter().find(|asked| !asked.seen)?;
         Some((&unseen.action, unseen.age))

@@ -67,11 +67,12 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
     behind
 }
 
-/// The ticks without the differences that an interrupted ordered write explains.
+/// Returns the clock ticks, ignoring differences that an interrupted ordered write can explain.
 ///
-/// A clock carries one write at a time. When the ordering replica or its term changes, that write may have reached
-/// only some replicas, and is retried on all of them with another clock. The replicas then hold the same points but
-/// stay one tick apart, which is no reason to replace one. If the write was not retried, content comparison finds it.
+/// Each clock is used for one write at a time. When the replica that orders writes, or its term, changes, that write
+/// may have reached only some replicas, and is retried on all of them with another clock. The replicas then hold the
+/// same points but stay one tick apart, so none needs replacing. If the write was not retried, content comparison finds
+/// the difference.
 pub fn without_interrupted_writes(
     mut replicas: BTreeMap<PeerId, Ticks>,
 ) -> BTreeMap<PeerId, Ticks> {
@@ -90,14 +91,14 @@ pub fn without_interrupted_writes(
     replicas
 }
 
-/// Whether the replicas' points must be counted before any is rebuilt. That is the case if at least half of them, but
-/// not all, are behind, because replacing them destroys the majority's content.
+/// Whether the replicas' points must be counted before any replica is rebuilt. That is the case if at least half of the
+/// replicas, but not all, are behind, because replacing them destroys the majority's content.
 pub fn needs_counts(behind: &BTreeSet<PeerId>, replicas: usize) -> bool {
     behind.len() * 2 >= replicas && behind.len() < replicas
 }
 
-/// The data that each replica is missing. `counts` holds the point counts without pending writes, where known. If
-/// every replica is behind another, none is returned, because no complete replica exists to rebuild them from.
+/// The data that each replica is missing. `counts` holds the point counts without pending writes, where known. If every
+/// replica is behind another, the result is empty, because no complete replica exists to rebuild them from.
 pub fn lacking(
     behind: &BTreeSet<PeerId>,
     counts: &BTreeMap<PeerId, u64>,
@@ -115,8 +116,9 @@ pub fn lacking(
     fewer.chain(older).collect()
 }
 
-/// Updates the replicas marked as incomplete after a comparison. Later writes hide missing ones, so only a transfer
-/// clears [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
+/// Updates the replicas marked as incomplete after a comparison. Later writes hide the gap left by missed writes, so
+/// only a transfer clears [`MissingData::Writes`]. The other marks are also cleared when the replica's content is
+/// verified.
 pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
     let mut all = known.clone();
     all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));

@@ -16,7 +16,7 @@
 //! 7. Replicate shards that have only one healthy replica, without delay. Then allow a task whose Qdrant cannot run
 //!    to quarantine its data.
 //! 8. Move the replicas off the draining peer, then allow ECS to stop its task.
-//! 9. Replace other missing replicas, preferring zones without one. Resynchronise replicas that Qdrant does not
+//! 9. Replace other missing replicas, preferring zones without one. Resynchronize replicas that Qdrant does not
 //!    recover by itself, drop extra replicas, and rebuild those known to be missing data. Only then allow the next
 //!    task to become ready, and choose the next task to drain.
 //! 10. Move a replica if one zone has at least two more replicas of a shard than another.
@@ -47,7 +47,7 @@ use crate::repair::waiting::Waiting;
 pub struct RepairPlan {
     /// The actions to run now, concurrently: a single action, or several independent ones of the same kind.
     pub actions: Vec<PlannedAction>,
-    /// The action that would run if changes were not blocked, and the reason why they are.
+    /// The action that would run if changes were not blocked, and the reason why they are blocked.
     pub withheld: Option<(PlannedAction, Refusal)>,
     /// The reasons why other actions must wait.
     pub waiting_on: Vec<Waiting>,

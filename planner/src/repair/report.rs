@@ -28,7 +28,8 @@ pub struct ClusterReport {
     pub shards: usize,
     /// Shards with the desired number of healthy replicas.
     pub complete: usize,
-    /// Shards with no recovering or unreachable replica that meet the replica count required if all peers were up.
+    /// Shards that have as many healthy replicas as would be required if all peers were up, and no recovering or
+    /// unreachable replica.
     pub settled: usize,
     /// Under-replicated shards with only one healthy replica.
     pub single: usize,
@@ -48,8 +49,8 @@ pub struct ClusterReport {
 
 impl ClusterReport {
     /// Whether every collection was read and every shard is fully replicated, with no recovering or unreachable
-    /// replica. This is stricter than [`ClusterReport::complete`]: a removed peer quarantines its data based on it, so
-    /// a peer that misses a single probe must not lower the required replica count.
+    /// replica. This is stricter than [`ClusterReport::complete`]: a removed peer relies on the result to quarantine
+    /// its data, so a peer that misses a single probe must not lower the required replica count.
     pub fn is_complete(&self) -> bool {
         self.collections_read && self.unread.is_empty() && self.settled == self.shards
     }

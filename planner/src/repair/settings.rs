@@ -21,17 +21,17 @@ pub struct ControllerSettings {
     pub grace_period: Duration,
     /// A transfer without progress for this long is aborted.
     pub stall_timeout: Duration,
-    /// A replica on a live peer that has not become Active in this long is resynchronised. Qdrant normally does that
-    /// within seconds, so this only covers the cases that it has abandoned.
+    /// A replica on a live peer is resynchronized if it has not become Active within this time. Qdrant normally does
+    /// that within seconds, so this only covers replicas that it has stopped trying to recover.
     pub resync_timeout: Duration,
     /// A request to Qdrant that has no visible effect after this long counts as failed. Transfers get less time.
     pub appear_timeout: Duration,
-    /// A permission that is unused for this long is revoked.
+    /// A permission is revoked if the task does not use it within this time.
     pub grant_timeout: Duration,
-    /// A drained task that ECS has not stopped in this long becomes eligible for replicas again.
+    /// A drained task becomes eligible for replicas again if ECS has not stopped it within this time.
     pub release_timeout: Duration,
-    /// How long tasks must be surplus, or block a deployment, before one is drained. It exceeds the time for which
-    /// data from ECS can be stale.
+    /// How long the service must have surplus tasks, or tasks that block a deployment, before one is drained. It
+    /// exceeds the maximum age of the data from ECS.
     pub surplus_delay: Duration,
     /// The permission or drain order for a task is cleared once the task has not been seen for this long.
     pub sight_timeout: Duration,

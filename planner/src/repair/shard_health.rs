@@ -16,12 +16,12 @@ use crate::repair::waiting::MissingCopies;
 pub(crate) struct ShardHealth {
     /// Active replicas on live peers.
     pub(crate) healthy: Vec<PeerId>,
-    /// Replicas on live peers that are not Active; Qdrant is recovering them.
+    /// Non-Active replicas on live peers. Qdrant is recovering them.
     pub(crate) recovering: Vec<PeerId>,
     /// Replicas on hung or unreachable peers, which may come back.
     pub(crate) absent: Vec<PeerId>,
-    /// Replicas on dead peers or former Raft members, and replicas on draining peers that are not Active or are
-    /// missing data. The controller does not wait for any of them.
+    /// Replicas on dead peers or former Raft members, and non-Active or incomplete replicas on draining peers. The
+    /// controller does not wait for any of them.
     pub(crate) lost: Vec<PeerId>,
 }
 

@@ -114,21 +114,21 @@ pub enum Waiting {
         /// The maximum remaining wait if no repair makes progress.
         left: Duration,
     },
-    /// Rebalancing waits until this draining task has stopped or, with `None`, until there are no surplus tasks.
+    /// Rebalancing waits until the given draining task has stopped or, if `None`, until there are no surplus tasks.
     Goes(Option<TaskId>),
     /// Extra replicas are dropped only after the cluster has been stable and the replicas have been compared.
     ExtraReplicas {
         /// The minimum remaining wait.
         left: Duration,
     },
-    /// There are more tasks than desired, but not yet for long enough to drain one.
+    /// There are more tasks than desired, but this has not lasted long enough to drain one.
     Surplus {
         /// The remaining wait.
         left: Duration,
     },
     /// A task blocks a deployment, but another task is missing, still joining or not ready yet.
     Successor,
-    /// Tasks report that they block a deployment, but not yet for long enough to drain one.
+    /// Tasks report that they block a deployment, but this has not lasted long enough to drain one.
     Blocked {
         /// The remaining wait.
         left: Duration,
@@ -139,7 +139,7 @@ pub enum Waiting {
         shard: ShardRef,
         /// The peer that holds the replica.
         peer: PeerId,
-        /// How long the replica has not been Active.
+        /// How long the replica has been in a state other than Active.
         inactive_for: Duration,
     },
 }

@@ -94,9 +94,9 @@ impl NoFinalBackup {
     }
 }
 
-/// Whether retrying the final backup could include the `missing` shard or collection. A shard without any Active
-/// replica, such as one left by an aborted `replicate_points`, must not cause the latest writes of all other
-/// collections to be lost.
+/// Whether a retry of the final backup could include the `missing` shard or collection. A shard without any Active
+/// replica, such as one left by an aborted `replicate_points`, can never be included. It must not block the backup, or
+/// the latest writes of all other collections would be lost.
 pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
     let shard = missing
         .shard
@@ -121,7 +121,8 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay
     };
     let label = seen.disk.label.as_ref();
     let label = label.filter(|label| label.stage == Stage::Member);
-    // In a single-node cluster that has served and has no final backup yet, this disk holds the only data.
+    // In a single-node cluster that has served clients and has no final backup yet, this disk holds the only copy of
+    // the data.
     let holds_all = seen.disk.voters.len() == 1
         && seen.disk.collections
         && label.is_some_and(|label| label.ended.is_none() && !label.restore);

@@ -33,7 +33,7 @@ pub struct HandOverInput<'a> {
     pub collections: &'a Collections,
     /// Whether the controller is paused or in plan-only mode.
     pub held: bool,
-    /// Whether this task is still serving clients. The hand-over does not start until it has finished doing so.
+    /// Whether this task is still serving clients. The hand-over does not start until it has stopped serving.
     pub lingers: bool,
     /// Whether backups are enabled and a final backup would need all the remaining time.
     pub backup_is_due: bool,
@@ -48,7 +48,8 @@ pub enum HandOverDecision {
     Wait,
     /// This peer has been removed from the cluster, which no longer needs its data.
     Done {
-        /// Whether the local Qdrant has stopped its consensus. If not, it may start elections against the other peers.
+        /// Whether the local Qdrant has stopped its consensus thread. If not, it may disrupt the other peers by
+        /// starting elections.
         quiet: bool,
     },
     /// Further waiting is pointless.
@@ -58,7 +59,7 @@ pub enum HandOverDecision {
 /// Why a hand-over cannot succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandOverHopeless {
-    /// This task runs no member of the cluster.
+    /// This task's Qdrant is not a member of the cluster, or is not running.
     NoPeer,
     /// This is the only peer.
     Alone,
@@ -70,9 +71,9 @@ pub enum HandOverHopeless {
     NoConsensus,
     /// The controller is paused or in plan-only mode.
     Held,
-    /// These shards have their only replica here, and no transfer has started.
+    /// These shards have their only replica on this peer, and no transfer has started.
     OnlyCopies(BTreeSet<ShardRef>),
-    /// Collections that exist only here have not moved in time.
+    /// Collections that exist only on this peer were not moved in time.
     TooSlow,
 }
 
@@ -274,8 +275,8 @@ impl HandOverHopeless {
 }
 
 /// Whether other nodes may still list this peer after the hand-over. Its heartbeat record must then stay, because they
-/// detect the task's end by its stopped heartbeat; the controller removes the record later. `verdict` is `None` if the
-/// hand-over had no result.
+/// rely on the stopped heartbeat to detect that the task is gone; the controller removes the record later. `verdict` is
+/// `None` if the hand-over had no result.
 pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool {
     match verdict {
         Some(HandOverDecision::Done { .. } | HandOverDecision::GiveUp(HandOverHopeless::Alone)) => {
@@ -312,7 +313,8 @@ pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: Pee
         || majority()
 }
 
-/// Whether this peer is the leader and the last one left, because all others were removed and handed over to it.
+/// Whether this peer is the leader and the only one left, because all others handed over their replicas and were
+/// removed.
 fn is_last_peer(qdrant: &Observed<Qdrant>, us: PeerId) -> bool {
     qdrant.known().is_some_and(|qdrant| {
         let alone = qdrant.peers.iter().all(|peer| *peer == us);

@@ -107,7 +107,7 @@ fn is_drained(task: &TaskId, seen: &Observation) -> bool {
     }
     .into_iter();
     leaving.any(|leaving| {
-        // The disk has no peer id any more if its remaining files were quarantined after the drain.
+        // The disk no longer has a peer id if its remaining files were quarantined after the drain.
         let ours = seen.disk.peer_id.is_none_or(|us| us == leaving.peer);
         leaving.released && leaving.task == *task && ours
     })

@@ -108,7 +108,8 @@ fn in_the_repository_a_later_read_overrules_only_missing_data() {
     for records in [
         [(L1, 1, true), (L0, 2, false)],
         [(L1, 1, true), (L0, 1, false)],
-        // A failed structure check or test restore is permanent: the checksums matched, so no pack was at fault.
+        // A failed structure check or test restore is permanent: the checksums matched, so the cause is not a corrupt
+        // pack.
         [(L1, 2, true), (L1, 1, false)],
         [(L1, 2, true), (L2, 1, false)],
     ] {

@@ -140,7 +140,7 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
     contents(last).deleted.insert(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
     assert!(unexplained_losses(&backups).is_empty());
-    // A manual backup of one collection is no evidence about the others.
+    // A manual backup of one collection does not show whether the other collections still exist.
     let mut one = seen(OLD, &["c"]);
     contents(&mut one).all = false;
     let backups = [one, seen(MIDDLE, &["a"])];

@@ -202,8 +202,8 @@ fn apply(points: &mut BTreeMap<SampleId, Point>, version: &mut u64, write: Write
 }
 
 proptest! {
-    /// For any writes between the two reads, and any moment of the snapshot between them, the samples match the
-    /// snapshot.
+    /// The samples match the snapshot, regardless of which writes happen between the two reads and when the snapshot is
+    /// taken between them.
     #[test]
     fn concurrent_writes_never_cause_a_deviation(
         first in prop::collection::vec((0_u64..6, 0_u8..3), 0..12),

@@ -1,6 +1,6 @@
 //! Checks that a manifest is consistent.
 //!
-//! A manifest must account for every shard, because a restore relies solely on its `whole` flags and file lists.
+//! A manifest must account for every shard, because a restore relies solely on its `complete` flags and file lists.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
     Ok(())
 }
 
-/// Only a manual backup may name a requester.
+/// Checks that a requester is recorded only for a manual backup.
 pub(super) fn asked(origin: BackupOrigin, asked: Option<&Requester>) -> Result<(), RecordFault> {
     match asked {
         Some(_) if origin != BackupOrigin::Hand => Err(RecordFault::Asked),

@@ -79,7 +79,7 @@ impl BackupEntry {
         }
     }
 
-    /// Classifies a path in a backup. Returns `None` for a foreign file, which is left alone.
+    /// Classifies a path in a backup. Returns `None` for an unrecognized file, which is left alone.
     pub fn of(path: &str) -> Option<Self> {
         let entry = match path {
             PLAN => Self::Plan,
@@ -103,7 +103,7 @@ impl BackupEntry {
                 }
             },
         };
-        // Numbers parse from several spellings, such as `01` and `+1`. Accept only the canonical one.
+        // Different strings, such as `01` and `+1`, parse to the same number. Accept only the canonical form.
         (entry.path() == path).then_some(entry)
     }
 }

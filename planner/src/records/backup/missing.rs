@@ -29,16 +29,16 @@ pub enum MissingReason {
     Changed,
     /// The shards that Qdrant lists do not match those that the collection should have.
     Shards,
-    /// No reachable peer that stays in the cluster has an Active replica.
+    /// The shard has no Active replica on a reachable peer that is staying in the cluster.
     NoSource,
     /// The source peer reported no result.
     NotDelivered {
-        /// The peer that was to upload the shard.
+        /// The peer that was supposed to upload the shard.
         peer: PeerId,
     },
     /// The source peer failed to take the snapshot or to read it back.
     Failed {
-        /// The peer that was to upload the shard.
+        /// The peer that was supposed to upload the shard.
         peer: PeerId,
         /// The error message from the peer.
         why: String,

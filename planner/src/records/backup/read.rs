@@ -1,7 +1,7 @@
 //! Parses and validates a backup record, returning either a trusted value or a one-line error.
 //!
-//! The order of the checks matters. The format number comes first, so that a newer record is reported as newer and
-//! not as corrupt. Then the schema is checked, with unknown fields rejected, and finally the record's own location.
+//! The order of the checks matters. The format number comes first, so that a newer record is not reported as corrupt.
+//! Then the schema is checked, rejecting unknown fields, and finally that the record is stored at the right path.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -51,7 +51,7 @@ pub enum RecordFault {
     /// The backup id in the record differs from the name of its directory.
     #[display("the file belongs to backup {_0}")]
     OtherBackup(BackupId),
-    /// The record is not stored at the path that its contents imply. Holds the correct path.
+    /// The record is stored at the wrong path. Holds the path that matches its contents.
     #[display("the backup record should be stored at {_0}")]
     OtherPlace(String),
     /// The list of collections is empty.
@@ -78,7 +78,7 @@ pub enum RecordFault {
     /// A collection is listed as both present and deleted.
     #[display("collection {_0} is listed as both present and deleted")]
     Deleted(CollectionName),
-    /// A file's path differs from the one that the layout prescribes.
+    /// A file's path differs from the one that the backup's directory structure requires.
     #[display("the backup lists the file `{found}`, but the path must be {wanted}")]
     Path {
         /// The path in the record.

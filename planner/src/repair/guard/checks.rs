@@ -6,7 +6,7 @@ use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard,
 use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
 
-/// Whether the shard has an Active replica on a live peer that is not shutting down and that ECS has not been
+/// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is
 /// allowed to stop.
 pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
     let leaving = view.service.orders.leaving.as_ref();
@@ -85,7 +85,7 @@ pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Re
     }
 }
 
-/// The refusal for an action that requires this peer to be dead.
+/// The refusal to return when an action requires a dead peer, but this peer is not dead.
 pub(super) fn not_dead(view: &ClusterView, peer: PeerId) -> Refusal {
     match view.liveness(peer) {
         None => Refusal::NoSuchPeer(peer),

@@ -357,9 +357,9 @@ fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
     })
 }
 
-/// Checks that no transfer blocks dropping this replica: none of the shard, and none of the collection that involves
-/// `peer`. An unpatched Qdrant that replays the drop later aborts such a transfer, and then lists different replica
-/// states than the other nodes.
+/// Checks that no transfer blocks dropping this replica. A transfer blocks it if it is for the same shard, or is in the
+/// same collection and involves `peer`. An unpatched Qdrant aborts such a transfer when it later replays the drop, and
+/// then lists different replica states than the other nodes.
 fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
     let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
     let transfer = collection.transfers.iter().find(affected);

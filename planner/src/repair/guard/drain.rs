@@ -1,5 +1,5 @@
-//! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the
-//! drain must have a reason, and the replicas must move to tasks that are equally safe from being stopped.
+//! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the drain
+//! must have a reason, and the replicas must move to tasks that are equally well protected from being stopped.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -71,7 +71,8 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     Ok(())
 }
 
-/// Checks that some peer can take this replica: it has the disk space, and the move is safe from ECS stopping it.
+/// Checks that some peer can take this replica: one that has the disk space and is protected well enough from being
+/// stopped by ECS.
 fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal> {
     let mut roomy = view
         .peers
@@ -91,9 +92,10 @@ fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal
     }
 }
 
-/// Whether a move is safe from ECS stopping the target: the target has task protection, or the source has none
-/// either. ECS protects at most the desired count of tasks, so a new task may be unprotected; it is then enough that
-/// the shard's other replicas are all on protected tasks. A single-task service has no alternative, so it is exempt.
+/// Whether the target of a move is protected well enough from being stopped by ECS: it has task protection, or the
+/// source is unprotected too. ECS protects at most the desired count of tasks, so a new task may be unprotected; it is
+/// then enough that the shard's other replicas are all on protected tasks. A single-task service has no alternative, so
+/// it is exempt.
 pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) -> bool {
     let held = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_protected);
     let active = shard
@@ -132,8 +134,8 @@ pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     (service.at_capacity && old) || (refused && (old || !service.from_ecs))
 }
 
-/// Whether enough tasks remain without this one. That is normally the desired count. If a task must stop before its
-/// replacement can start, shards may temporarily miss one replica, but at least two tasks must remain.
+/// Whether enough tasks remain without this one, which normally means the desired count. If a task must stop before its
+/// replacement can start, shards may temporarily be one replica short, but at least two tasks must remain.
 fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
     let others = others(view, leaving.peer);
     match leaving.why {
@@ -177,7 +179,7 @@ pub(crate) fn obsolete_drain(
     let member = view.peers.get(&leaving.peer)?;
     match member.liveness {
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
-        // The task cannot be drained now, and its order blocks the draining of other tasks.
+        // The task is unresponsive and cannot be drained, and its drain order would block the draining of other tasks.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
             if lasted >= settings.grace_period =>
         {

@@ -129,8 +129,8 @@ fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
 }
 
 /// In a single-task service, returns the other peer that still holds replicas, with its replica count. ECS stops that
-/// peer as soon as the new task is ready, which would lose them. If neither task is ready, the one with more replicas
-/// goes first to avoid a deadlock.
+/// peer as soon as the new task is ready, so those replicas would be lost. If neither task is ready, the one with more
+/// replicas goes first to avoid a deadlock.
 fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usize)> {
     if view.limit() != Some(1) {
         return None;
@@ -145,9 +145,9 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
     })
 }
 
-/// Whether ECS might stop this new task as soon as it is healthy. When all tasks belong to the primary deployment,
-/// ECS stops any unprotected one, and with the desired count already protected that is the new task. ECS would then
-/// start and stop tasks in an endless loop.
+/// Whether ECS might stop this new task as soon as it is healthy. When all tasks belong to the primary deployment, ECS
+/// stops any unprotected one. If the desired number of tasks is already protected, it picks the new task, and so starts
+/// and stops tasks in an endless loop.
 fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
     if service.wanted_revision.is_none() {

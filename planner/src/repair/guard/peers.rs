@@ -112,7 +112,7 @@ pub(super) fn may_forget_unlisted(
     }
     held.try_for_each(|shard| {
         let replica_set = view.shard(&shard).ok_or(Refusal::NotThere)?;
-        // Even an incomplete replica is enough: a peer that is no longer expected can never rejoin with its data.
+        // Even an incomplete replica elsewhere is enough, because the former member can never rejoin with its data.
         if has_healthy_replica(view, replica_set) {
             return Ok(());
         }

@@ -94,7 +94,7 @@ pub enum Refusal {
     Healthy,
     /// The replication factor is already at least the requested one.
     FactorReached,
-    /// The controller's permission and drain order cannot be read from the cluster metadata.
+    /// The controller cannot read its admission and drain orders from the cluster metadata.
     OrdersUnread(String),
     /// Another permission is outstanding, and only one is granted at a time.
     GrantOut(Grant),
@@ -104,13 +104,13 @@ pub enum Refusal {
     NoReason,
     /// The replica's current peer has ECS task protection, and no possible target does.
     Unprotected,
-    /// The permission to revoke is not currently granted.
+    /// The permission being revoked is not currently granted.
     NotGranted,
-    /// The task is not waiting for the permission to be granted.
+    /// The task is not waiting for this permission.
     NotWaiting(TaskId),
     /// This peer is unreachable but still in Raft, and may have just quarantined its data.
     StillListed(PeerId),
-    /// Too few peers hold data or are ready to keep a quorum if another empty peer joins and fails.
+    /// If another empty peer joined and then failed, the peers that hold data or are ready would not form a quorum.
     Dataless {
         /// Peers that hold data or are ready.
         settled: usize,
@@ -119,7 +119,7 @@ pub enum Refusal {
     },
     /// ECS would stop this task as soon as it became healthy, because all other tasks are protected.
     StoppedFirst(TaskId),
-    /// More tasks than desired are already ready.
+    /// The number of ready tasks already exceeds the desired count.
     EnoughReady {
         /// Tasks that are ready.
         ready: usize,

@@ -1,4 +1,4 @@
-//! The precondition for overwriting single points of an Active replica.
+//! The precondition for overwriting individual points of an Active replica.
 
 use super::checks::{known_shard, readable, transfer_refusal};
 use super::{Refusal, changes_allowed};
@@ -30,7 +30,8 @@ pub fn may_rewrite(
     let intact = |(peer, replica): (&PeerId, &Replica)| {
         replica.is_active()
             && replica.missing_data != Some(MissingData::Writes)
-            // Allow draining peers: a drain waits until no replica is marked incomplete, so waiting would deadlock.
+            // Allow draining peers. A drain waits until no replica is marked incomplete, so waiting for the drain here
+            // would deadlock.
             && view.alive(*peer)
             && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };

@@ -34,8 +34,8 @@ pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
     end.is_some_and(|purpose| builder.offer(RepairAction::EndDrain(leaving), purpose))
 }
 
-/// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. The
-/// controller's own task comes last, followed only by tasks that ECS did not stop after an earlier drain.
+/// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. Tasks that
+/// ECS did not stop after an earlier drain are chosen last, and the controller's own task just before them.
 pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let service = &view.service;
@@ -91,8 +91,9 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     for peer in view.peers.values().filter(|peer| peer.is_eligible()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
-    // On scale-in ECS stops any task, so drain the youngest, which holds the least data. If ECS started an extra task
-    // by itself (Fargate task retirement) or did not stop a drained one, it wants to replace an old task instead.
+    // On scale-in, ECS may stop any task, so drain the newest, which holds the least data. If ECS started an extra task
+    // by itself (Fargate task retirement) or did not stop a drained one, it is replacing an old task, so drain the
+    // oldest.
     let kept = builder.memory.not_stopped_by_ecs();
     let replaces = !kept.is_empty()
         || view
@@ -107,7 +108,7 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
             let key = (
                 kept.iter().position(|task| p.task.as_ref() == Some(task)),
                 id == view.local_peer,
-                // Prefer ready tasks, because ECS stops healthy ones.
+                // Prefer to drain a ready task, because ECS picks the task to stop from the healthy ones.
                 !p.details.ready,
                 Reverse(zone),
                 p.details.created.filter(|_| oldest_first),
@@ -132,8 +133,8 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one
-/// at a time, so the next one waits for that.
+/// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one at
+/// a time, so the next drain waits for the replacement.
 fn replacement_pending(view: &ClusterView) -> bool {
     let mut outside = view.service.waiting_tasks.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));

@@ -68,7 +68,7 @@ fn clear(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
         return builder.offer(drop(), Purpose::Leaving);
     }
     if healthy.is_empty() {
-        // Keep whatever remains of a shard that has no healthy replica.
+        // If the shard has no healthy replica, keep this one even though it is unhealthy.
         builder.wait(Waiting::Refused {
             action: drop(),
             why: Refusal::LastCopy(name.clone()),

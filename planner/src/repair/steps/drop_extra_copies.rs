@@ -1,4 +1,4 @@
-//! Step: drop the extra replicas that remain after a replaced replica came back.
+//! Step: drop the extra replicas that remain when a replica comes back after it has been replaced.
 
 use core::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::repair::waiting::Waiting;
 /// The upper limit on how long the cluster must be stable before an extra replica is dropped.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Drops one replica from the zone with the most replicas, or else from the most loaded peer. The cluster must first be
-/// stable for as long as peers were unavailable in total, so that a flapping peer does not cause repeated replication.
+/// Drops one extra replica from the zone with the most replicas, or else from the most loaded peer. The cluster must
+/// first be stable for as long as the total peer downtime, so that a flapping peer does not cause repeated replication.
 pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let extra = &view.service.extra;

@@ -24,7 +24,7 @@ pub(crate) fn replicate_single_copies(builder: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Replaces all other missing replicas, and resynchronises those that do not recover.
+/// Replaces all other missing replicas, and resynchronizes those that do not recover.
 pub(crate) fn replace_missing_copies(builder: &mut PlanBuilder<'_>) -> bool {
     each_degraded(builder, |builder, degraded| {
         let present = degraded.health.present(builder.settings, builder.view);
@@ -117,9 +117,9 @@ fn each_degraded(
     chosen
 }
 
-/// Replicates to the best allowed target. While a replacement task is expected, a replica that would later have to
-/// move again waits for it. A replica also waits for a busy target, unless that target's transfer is slow or the
-/// shard has only one replica left.
+/// Replicates a shard to the best allowed target. If a replacement task is expected and the new replica would have to
+/// move again later, replication waits for that task. It also waits for a busy target, unless that target's transfer is
+/// slow or the shard has only one replica left.
 fn replicate(
     builder: &mut PlanBuilder<'_>,
     degraded: &DegradedShard<'_>,
@@ -172,7 +172,7 @@ fn replicate(
         blocked &= !can_transfer;
         if !can_transfer && only.is_none() && !builder.memory.is_slow(builder.settings, place.peer)
         {
-            // Wait for this busy target: rebalancing would later move the replica off any other one.
+            // Wait for this busy target: if the replica went to another peer, rebalancing would have to move it again.
             return false;
         }
     }
@@ -182,7 +182,7 @@ fn replicate(
     false
 }
 
-/// Resynchronises a replica that Qdrant has not made Active by itself.
+/// Resynchronizes a replica that Qdrant has not made Active by itself.
 fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
     if degraded.health.healthy.is_empty() {
         // There is no source, which `replace_missing_copies` has already reported.

@@ -21,9 +21,10 @@ use crate::settings::Settings;
 use crate::shutdown::hand_over::{is_out_of_cluster, other_members, short_wait};
 
 /// The final backup proceeds without an unreachable peer after this many `short_wait` periods, since that peer may have
-/// had a shorter stop timeout. A member that keeps serving for as long is assumed not to be stopping.
+/// had a shorter stop timeout. A member that is still serving after the same time is assumed not to be stopping.
 const GRACE_WAITS: u32 = 2;
-/// Replaces `GRACE_WAITS` while the probe of any address is inconclusive, because the unreachable peer may be there.
+/// Used instead of `GRACE_WAITS` while the probe of any address is inconclusive, because the unreachable peer may be at
+/// that address.
 const GRACE_WAITS_IN_DOUBT: u32 = 4;
 
 /// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
@@ -44,12 +45,14 @@ pub struct ClosedNode {
     pub since: Duration,
     /// Whether the node supports the restic repository.
     pub repository: bool,
-    /// Whether the node's Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005).
+    /// Whether the node's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
+    /// 0005).
     pub write_fence: bool,
 }
 
-/// How long each node has been closed to clients, which ranks the sources of the final backup. Empty if every node has
-/// the write fence: every Active replica then has every acknowledged write, so each shard can keep its usual source.
+/// How long each node has been closed to clients, used to rank the sources of the final backup. Empty if every node has
+/// the write fence (patch 0005): every Active replica then has every acknowledged write, so each shard can keep its
+/// usual source.
 pub fn closed_for(nodes: &BTreeMap<PeerId, ClosedNode>) -> BTreeMap<PeerId, Duration> {
     let matters = nodes.values().any(|node| !node.write_fence);
     let ranked = nodes.iter().filter(|_| matters);
@@ -76,7 +79,8 @@ pub enum SharedBackupDecision {
     Out,
     /// The given member keeps serving clients, so the cluster is not shutting down and needs no final backup.
     GoesOn(PeerId),
-    /// The only other peer is dead, so there is no quorum. This peer, whose id is given, backs up what it can alone.
+    /// The only other peer is dead, so there is no quorum. This peer backs up as much as it can on its own. Holds this
+    /// peer's id.
     Left(PeerId),
 }
 
