@@ -57,7 +57,7 @@ impl State {
             .transpose()
     }
 
-    /// Serialises the state for the state file.
+    /// Serializes the state for the state file.
     ///
     /// # Errors
     /// Does not fail in practice, because the state contains only strings.

@@ -88,11 +88,11 @@ impl FileWriter {
 
     /// Appends `bytes`, waiting while the queue is full.
     ///
-    /// An error aborts the write. So does cancelling this future, because a piece may then be missing.
+    /// An error aborts the write. So does canceling this future, because a piece may then be missing.
     ///
     /// # Errors
     /// [`FileError::Refused`] as soon as the archive is known to be invalid, [`FileError::Hangs`], or a store error.
-    /// After any of them, [`FileError::Over`].
+    /// After any of them, every call returns [`FileError::Over`].
     pub async fn push(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
         // Take the sender, so that dropping this future aborts the write.
         let pieces = self.take()?;
