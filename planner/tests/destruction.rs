@@ -106,7 +106,7 @@ fn claim_lost() -> DiscardReason {
     }
 }
 
-/// The disk of a peer that is recovering a lost quorum as generation 2, and a store that records its claim.
+/// The disk of a peer that has claimed generation 2 for a quorum recovery, and a store that records the claim.
 fn claimant() -> (Disk, Observed<Store>) {
     let mut disk = disk(Stage::Member, true);
     let label = disk.label.as_mut().unwrap();

@@ -418,7 +418,7 @@ fn a_full_shutdown_is_accepted_immediately_only_if_every_listed_peer_reports_it(
         scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
     );
-    // The third peer may still be serving, with only its response lost.
+    // The third peer may still be serving; its response may just have been lost.
     let mut scene = Scene::new();
     scene.report_from(2, ends);
     scene.seen.peers.remove(&address(3));
@@ -472,7 +472,7 @@ fn waits_for_an_only_replica_if_the_replication_factor_is_higher() {
     assert_eq!(scene.short(), ["c/0 has 0 of 2 replicas elsewhere"]);
     scene.report_from(2, |_| ());
     assert_eq!(scene.short(), ["c/0 has 1 of 2 replicas elsewhere"]);
-    // Unreadable collections are no reason to stop waiting.
+    // The task keeps waiting even if the collections cannot be read.
     scene.collections = Observed::Unknown("busy".to_owned());
     assert_eq!(
         (scene.decide(), scene.short()),
@@ -526,7 +526,7 @@ fn the_heartbeat_record_is_kept_while_other_peers_still_list_the_peer() {
     ] {
         assert!(is_missed(short.as_ref(), &scene.seen), "{short:?}");
     }
-    // A Qdrant in its restart backoff is still a peer; one that never joined is not.
+    // A Qdrant that is waiting to be restarted is still a Raft peer, unless it never joined.
     let resting = HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
     assert!(is_missed(Some(&resting), &scene.seen));
     scene.seen.disk.joined = false;
@@ -539,7 +539,7 @@ fn is_shut(report: &mut NodeReport) {
     report.details.shut = Some(700);
 }
 
-/// All tasks are stopping and closed to clients, and the local Qdrant is the leader.
+/// All tasks are stopping and no longer serve clients, and the local Qdrant is the leader.
 fn shut() -> Scene {
     let mut scene = Scene::new();
     for n in [2, 3] {
@@ -634,7 +634,7 @@ fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
         qdrant.consensus_stopped = true;
     });
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
-    // The task still knows that it was removed once no other task is reachable.
+    // Even when no other task is reachable, the task still knows that it was removed from Raft.
     knows.seen.peers.clear();
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
 }
@@ -672,7 +672,7 @@ fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     }
     assert_eq!(scene.together(&mut together), Last::GoesOn(PeerId(3)));
     scene.qdrant(|qdrant| qdrant.leads = true);
-    // If the ready member merely gets its stop signal later, the final backup is made after all.
+    // If the ready member just receives its stop signal late, the final backup is still made.
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
         assert_eq!(

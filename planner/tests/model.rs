@@ -1,5 +1,5 @@
-//! Model checks the membership rules: runs the real planner in a small world with crashes, pauses, lost responses, late
-//! writes, stale DNS and wiped stores.
+//! A model checker for the membership rules: it runs the real planner in a small world with crashes, pauses, lost
+//! responses, late writes, stale DNS and wiped stores.
 //!
 //! `MODEL_LONG=1` runs more schedules, and `MODEL_DEEP=1` also searches deeper; see [`depth`].
 #![allow(

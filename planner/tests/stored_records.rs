@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const SET: &str = "20260228T091500Z";
 const AT: &str = "2026-02-28T09:15:00Z";
 
-/// Asserts that a record with all fields set survives a deserialize and serialize round trip unchanged.
+/// Asserts that a record with all fields set is unchanged after being deserialized and serialized again.
 fn keeps<Record: DeserializeOwned + Serialize>(record: &Value) {
     let read: Record = serde_json::from_value(record.clone()).unwrap();
     assert_eq!(serde_json::to_value(&read).unwrap(), *record);

@@ -1,7 +1,8 @@
 //! Model-checks the write path of Qdrant v1.19.0 with our write fence, which keeps acknowledged writes on every
 //! replica. It covers one shard, one write, and every order of Raft entries, shard transfers and failures.
 //!
-//! `MODEL_LONG=1` runs more long random histories, and `MODEL_DEEP=1` also searches larger models: [`depth`].
+//! `MODEL_LONG=1` runs more of the long random histories, and `MODEL_DEEP=1` also searches larger models; see
+//! [`depth`].
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,

@@ -16,8 +16,8 @@ use crate::{ApiKey, BaseUrl, Error};
 /// The maximum size of a buffered response body, in bytes.
 const BODY_LIMIT: usize = 8 * 1024 * 1024;
 
-/// How long an idle connection is kept. Qdrant closes idle connections after 5 s (the default of actix-web), so a
-/// shorter time keeps requests off connections that are about to be closed.
+/// How long an idle connection is kept. It is shorter than the 5 s after which Qdrant closes idle connections (the
+/// actix-web default), so that no request uses a connection that is about to be closed.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
 /// A client for one Qdrant node.

@@ -14,7 +14,7 @@ use crate::lenient;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// The placement of a collection's shards, as one node has applied it so far.
+/// The placement of a collection's shards, according to the Raft entries that one node has applied so far.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CollectionCluster {
     /// The responding node's peer id.
@@ -28,7 +28,7 @@ pub struct CollectionCluster {
     /// The shard transfers in progress.
     #[serde(rename = "shard_transfers")]
     pub transfers: Vec<ShardTransfer>,
-    /// The resharding operations in progress. Qdrant omits the list if it does not offer resharding.
+    /// The resharding operations in progress. Qdrant omits the list if resharding is not available.
     #[serde(default, rename = "resharding_operations")]
     pub reshardings: Option<Vec<Value>>,
 }

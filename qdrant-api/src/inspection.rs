@@ -24,7 +24,7 @@ pub type ReplicaStates = BTreeMap<String, BTreeMap<u32, BTreeMap<u64, String>>>;
 pub struct NodeInspection {
     /// The node runs in recovery mode.
     pub recovery_mode: bool,
-    /// The states of all replicas in the cluster, as this node has applied them.
+    /// The states of all replicas in the cluster, according to the Raft entries that this node has applied.
     pub replicas: ReplicaStates,
     /// The local replicas that are not loaded, whatever their state, as (collection, shard).
     pub unloaded: BTreeSet<(String, u32)>,

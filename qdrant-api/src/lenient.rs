@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// The length in characters to which [`shorten`] truncates a text.
+/// The maximum length, in characters, to which [`shorten`] truncates text.
 const MAX_CHARS: usize = 300;
 
 /// Returns an unrecognized value as text: a string as it is, anything else as JSON.

@@ -61,7 +61,8 @@ mod tests {
         for end in 0..ANSWER.len() {
             assert_eq!(read(&ANSWER[..end]), None, "cut at {end}");
         }
-        // A replica that was never written to has an empty recovery point; an empty message has none.
+        // A replica that was never written to has an empty recovery point, whereas an empty message has no recovery
+        // point.
         assert_eq!(read(&[0, 0, 0, 0, 2, 10, 0]), Some(RecoveryPoint::new()));
         assert_eq!(read(&[0, 0, 0, 0, 0]), None);
     }

@@ -27,7 +27,7 @@ pub struct ReplicaPage {
 /// The writes that a replica has accepted but that are not visible to readers yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpdateQueue {
-    /// Operations that are in the write-ahead log and wait to be applied.
+    /// The number of operations in the write-ahead log that are waiting to be applied.
     pub length: u64,
     /// The number of points that Qdrant's `prevent_unoptimized` setting hides until they are optimized.
     pub deferred_points: u64,

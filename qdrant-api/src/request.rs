@@ -53,7 +53,7 @@ impl Request {
         }
     }
 
-    /// A request for `route` below one shard of a collection.
+    /// A request for `route` under the path of one shard of a collection.
     pub(crate) fn for_shard(
         method: http::Method,
         collection: &str,
@@ -111,7 +111,7 @@ impl Request {
         }
     }
 
-    /// The method name for errors.
+    /// The HTTP method name, for error messages.
     pub(crate) fn method_name(&self) -> &'static str {
         match self.method {
             http::Method::GET => "GET",
@@ -123,7 +123,7 @@ impl Request {
         }
     }
 
-    /// The path and query for errors.
+    /// The path and query, for error messages.
     pub(crate) fn path_and_query(&self) -> String {
         if self.query.is_empty() {
             return self.path.clone();

@@ -90,7 +90,7 @@ impl Collection {
 impl Shard {
     fn holders(self) -> Option<(u32, BTreeSet<u64>)> {
         let states = self.replicate_states;
-        // Raft can list a replica on this node that does not exist locally.
+        // Raft can list a replica for this node even though the replica does not exist locally.
         let present = self.remote.len() + usize::from(self.local.is_some());
         let active = states.values().all(|state| *state == ReplicaState::Active);
         (active && present > 0 && present == states.len())

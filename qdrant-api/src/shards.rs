@@ -1,7 +1,7 @@
 //! Changes replica placement (`POST /collections/{c}/cluster`), the replication factor and shard keys.
 //!
-//! Each change goes through Raft. Success means that the responding node has applied it, for which Qdrant waits up to
-//! `timeout_secs`. A transfer has then only started.
+//! Each change goes through Raft, and Qdrant waits up to `timeout_secs` for it. Success means that the responding node
+//! has applied the change; for a transfer, it only means that the transfer has started.
 
 use std::time::Duration;
 
@@ -29,9 +29,9 @@ pub struct Route {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferMethod {
-    /// Point by point; the target builds its own indexes.
+    /// Streams the points one by one; the target builds its own indexes.
     StreamRecords,
-    /// As a snapshot of the shard's files.
+    /// Sends a snapshot of the shard's files.
     Snapshot,
 }
 

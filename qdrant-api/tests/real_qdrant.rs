@@ -35,7 +35,7 @@ struct Qdrant {
 }
 
 impl Qdrant {
-    /// Starts the binary on free ports of a loopback address of its own.
+    /// Starts the binary on free ports of a dedicated loopback address.
     fn start(binary: &Path, cluster: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         // On 127.0.0.1, another program could take a port before Qdrant binds it.
@@ -335,7 +335,7 @@ async fn a_node_without_a_cluster_says_so() {
 
     let rest = qdrant.rest;
     drop(qdrant);
-    // The pooled connection may fail first; a new one is then refused.
+    // The first request may fail on the pooled connection; the second opens a new connection, which is refused.
     client.cluster().await.unwrap_err();
     let error = client.cluster().await.unwrap_err();
     assert!(error.is_connect_refused(), "{rest}: {error:?}");

@@ -1,4 +1,4 @@
-//! Aliases and alarms when a restore cannot take everything from the newest backup.
+//! Tests aliases and alarms when some collections must be restored from an older backup.
 
 use planner::backup::restore::everything::{chosen, done, empty};
 use planner::backup::restore::fallback::{aliases, shortfalls};
@@ -9,7 +9,7 @@ use crate::sample::{SLOT, backup_id, generation, manifest, name, seen};
 
 const OLDER: &str = "20260228T090000Z";
 
-/// `articles` is restored from the newest backup, `notes` from the one before.
+/// The progress of a restore that took `articles` from the newest backup and `notes` from the previous one.
 fn record() -> RestoreProgress {
     let begun = chosen(
         &empty(generation(2)),

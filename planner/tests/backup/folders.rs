@@ -67,7 +67,7 @@ fn backup_is_finished_once_it_has_a_manifest() {
         made.contents()
             .is_some_and(|contents| contents.is_complete())
     );
-    // The plan is not needed: the manifest contains all its information.
+    // The backup plan is not needed, because the manifest contains everything in it.
     assert!(
         of(|folder| folder.plan = RecordRead::Absent)
             .contents()

@@ -54,7 +54,7 @@ fn replace() -> NameChange {
     }
 }
 
-/// A job that restores `notes` next to the existing collection, and replaces `articles` with `articles-2`.
+/// A job that restores `notes` alongside the existing collection, and replaces `articles` with `articles-2`.
 fn job() -> RestoreJob {
     RestoreJob {
         format: FORMAT,
@@ -268,7 +268,7 @@ fn collections_lost_before_aliases_are_assigned_are_detected() {
 
 #[test]
 fn unfinished_collections_are_excluded_from_backups() {
-    // A collection that the job has not started may belong to a client.
+    // A collection that the job has not started to restore may have been created by a client.
     assert_eq!(job().unfinished().count(), 0);
     let unfinished = |state: RestoreJobState| in_state(&all_made(), state).unfinished().count();
     assert_eq!(unfinished(RestoreJobState::Running), 2);

@@ -19,7 +19,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A generated backup, before it is assigned a date.
 #[derive(Clone, Debug)]
 struct Draft {
-    /// Seconds since the backup before it.
+    /// Seconds since the previous backup.
     gap: u64,
     kind: u8,
     standings: [(bool, bool, Option<VerificationLevel>); 3],
@@ -64,7 +64,8 @@ fn draft() -> impl Strategy<Value = Draft> {
         )
 }
 
-/// Builds backups with increasing dates. Each collection is recorded as deleted from its index in `ends` onwards.
+/// Builds backups with increasing dates. For each collection, `ends` gives the index of the first backup that records
+/// it as deleted.
 fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
     let mut time = Utc::from_unix(1_800_000_000).unwrap();
     let mut deleted = BTreeMap::new();
@@ -195,7 +196,7 @@ fn of<'a>(backup: &'a KnownBackup, name_: &str) -> Option<&'a BackedUpCollection
         .filter(|entry| entry.is_good())
 }
 
-/// Whether the newest backup that covers all collections has no record of this collection's deletion.
+/// Whether the collection still exists: the newest backup of all collections does not record it as deleted.
 fn lives(backups: &[KnownBackup], name_: &str) -> bool {
     let newest = backups
         .iter()
@@ -220,7 +221,7 @@ proptest! {
         let mut left = backups;
         for _ in 0..200 {
             prop_assert_eq!(&kept(&settings, &left, failing), &wanted);
-            // Backups that are already marked for deletion do not count towards the deletion limit per pass.
+            // Backups that are already marked for deletion do not count toward the deletion limit per pass.
             let begun = |backups: &[KnownBackup]| backups.iter().filter(|backup| !backup.tombstoned).count();
             let (before, unmarked) = (left.len(), begun(&left));
             left = round(&settings, &left, failing);
@@ -245,7 +246,7 @@ proptest! {
         prop_assert_eq!(decide_retention(&settings, &backups, false), decide_retention(&settings, &other, false));
     }
 
-    /// Adding backups never makes an expired backup needed again.
+    /// An expired backup stays expired when more backups are added.
     #[test]
     fn retention_is_monotonic(settings in settings(), backups in stores(), cut in 0_usize..90) {
         let mut now = backups;

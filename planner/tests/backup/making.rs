@@ -49,7 +49,7 @@ impl Scene {
         Ok(manifest)
     }
 
-    /// Why `articles` is incomplete. Also asserts that `notes` is complete.
+    /// Returns the reasons why `articles` is incomplete in the manifest, and asserts that `notes` is complete.
     fn lack(&self) -> Vec<Missing> {
         let manifest = self.assemble().unwrap();
         let [articles, notes] = &manifest.collections[..] else {
@@ -161,7 +161,7 @@ fn replica_must_be_active_throughout() {
     shards.get_mut(&ShardId(0)).unwrap().replicas.remove(&PEER);
     assert_eq!(scene.lack(), not_active(CheckedWhen::AtTheEnd, None));
 
-    // After the upload, the source task may stop.
+    // The source task may stop once it has uploaded its shard.
     let mut scene = Scene::new();
     scene.view.peers.get_mut(&PEER).unwrap().details.ending = true;
     assert!(scene.assemble().unwrap().collections[0].complete);
@@ -181,7 +181,7 @@ fn parts_that_do_not_match_the_plan_are_rejected() {
     stray(&|part| part.backup = backup_id("20260228T090000Z"));
     stray(&|part| part.generation = generation(2));
     stray(&|part| part.collection = name("notes"));
-    // A part from the planned peer id but a different task is ignored.
+    // A part record is ignored if it has the planned peer id but comes from a different task.
     let mut scene = Scene::new();
     scene.parts[0].holder.task = "task-9".into();
     assert_eq!(
@@ -254,7 +254,7 @@ fn backup_without_a_complete_collection_gets_no_manifest() {
     assert_eq!(scene.assemble(), Err(NoManifest::OtherGeneration));
 }
 
-/// `articles` is deleted during the backup, after its alias was switched to `target`.
+/// The manifest of a backup during which `alias` was switched to `target` and `articles` was then deleted.
 fn switched_to(alias: &str, target: &str) -> BackupManifest {
     let mut scene = Scene::new();
     let Observed::Known(all) = &mut scene.view.collections else {

@@ -1,4 +1,4 @@
-//! Tests that times, IDs, hashes and paths each have exactly one valid spelling.
+//! Tests that times, IDs, hashes and paths each have exactly one valid text form.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

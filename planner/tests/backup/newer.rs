@@ -20,7 +20,7 @@ use crate::sample::{
     SLOT, at, backup_id, cluster, contents, manifest, names, seen, standing, task,
 };
 
-/// Older than Qdrant 1.19.0, which created the sample manifest.
+/// A version older than Qdrant 1.19.0, which created the sample manifest.
 const OLDER: &str = "1.18.3";
 const BEFORE: &str = "20260228T090000Z";
 
@@ -65,7 +65,8 @@ fn backup_of_a_newer_qdrant_is_usable_once_every_file_passed_a_test_restore() {
     let both = || names(&["articles", "notes"]);
     assert_eq!(opens(&of(&[], OLDER)), untested(both()));
     assert_eq!(opens(&of(&all_tests(OLDER), OLDER)), Ok(()));
-    // Not enough: one file is untested, another version ran the tests, or the files were only read.
+    // The backup still counts as untested if one file was skipped, another Qdrant version ran the test restores, or
+    // only the files' structure was checked.
     let tests = all_tests(OLDER);
     assert_eq!(
         opens(&of(&tests[1..], OLDER)),

@@ -1,4 +1,5 @@
-//! A restore from another cluster's store: what is refused, and what never touches this cluster's backups.
+//! Tests restores from another cluster's store: which requests are rejected, and that this cluster's backups are not
+//! affected.
 
 use std::collections::BTreeMap;
 
@@ -56,8 +57,8 @@ fn request(collection: Option<&str>) -> RestoreRequest {
     }
 }
 
-/// Released versions reject a job record with the unknown field `from`. That keeps them from running the job, but the
-/// field must be gone once the job has ended.
+/// Released versions reject a job record that has the unknown field `from`. This keeps them from running the job, but
+/// the field must be removed when the job ends.
 #[test]
 fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();

@@ -41,7 +41,7 @@ fn shown(plan: &BackupPlan) -> String {
 
 #[test]
 fn work_is_balanced_and_the_leader_is_chosen_last() {
-    // The largest shard goes to the lowest non-leader peer, and the smallest to the leader.
+    // The largest shard is assigned to the follower with the lowest peer id, and the smallest to the leader.
     assert_eq!(shown(&planned()), "articles/0=2 articles/1=3 notes/0=1");
     assert_eq!(planned(), planned());
 }
@@ -143,7 +143,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
-    // In a shutdown, the node that was closed to clients last is the source: it has all acknowledged writes.
+    // In a shutdown, the source is the last node to stop serving clients, because it has all acknowledged writes.
     let mut shut = order();
     let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
     shut.shut = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);

@@ -151,7 +151,7 @@ fn unknown_or_malformed_fields_are_refused() {
             "change {at}"
         );
     }
-    // A duplicate key is ambiguous.
+    // A manifest with a duplicate JSON key is ambiguous, so it is rejected.
     let text = serde_json::to_string(&manifest()).unwrap();
     let twice = text.replacen("\"origin\":", "\"origin\":\"hand\",\"origin\":", 1);
     assert!(matches!(

@@ -44,7 +44,7 @@ fn taken(plan: &BackupPlan) -> Vec<PartRecord> {
 #[test]
 fn repository_is_used_only_if_every_task_supports_it() {
     assert_eq!(planned(&[]).format, 2);
-    // All three peers are sources, and a task of the first release would reject a repository plan.
+    // All three peers are sources, and a task that runs the first release would reject a plan that uses the repository.
     for old in [&[1][..], &[2], &[1, 2, 3]] {
         assert_eq!(planned(old).format, 1, "{old:?}");
     }
@@ -64,7 +64,7 @@ fn repository_manifest_round_trips() {
         Ok(manifest.clone())
     );
     assert!(BackupContents::of(&manifest, &[], "1.19.0").repository);
-    // A file that is not stored as the manifest's format declares would be impossible to find, so it is rejected.
+    // A file whose storage does not match the manifest's format could never be found, so the manifest is rejected.
     let mut odd = manifest.clone();
     odd.collections[0].files[0].tree = None;
     let bytes = serde_json::to_vec(&odd).unwrap();
@@ -156,7 +156,7 @@ fn snapshot_of_a_manually_deleted_backup_is_removed_after_a_day() {
         kept("20260227T090000Z"),
         RepositoryStep::Forget(backup_id("20260227T090000Z"))
     );
-    // The directory of a recent backup may be missing from the listing only temporarily.
+    // A recent backup's directory may be only temporarily missing from the listing.
     assert_eq!(kept("20260227T093000Z"), RepositoryStep::Prune);
     // An empty listing is not evidence that any backup was deleted.
     assert_eq!(after(&[], &["20250101T000000Z"]), RepositoryStep::Prune);

@@ -211,7 +211,7 @@ fn contradictory_options_are_rejected() {
     }
 }
 
-/// The sample backup as this Qdrant version sees it, and an older backup created by Qdrant 1.18.0.
+/// The sample backup and an older one created by Qdrant 1.18.0, as seen from Qdrant version `running`.
 fn seen(running: &str) -> [KnownBackup; 2] {
     let there = |id: BackupId, made_by: &str| {
         let mut manifest = manifest();
@@ -262,7 +262,7 @@ fn a_backup_of_a_newer_qdrant_needs_the_flag() {
     assert!(accepts.makes_sense().is_err());
 }
 
-/// `books` was restored before: it is an alias of `restored` now.
+/// A request to replace `books`, and a cluster in which an earlier restore made `books` an alias of `restored`.
 fn restored_before(restored: &str) -> (RestoreRequest, ExistingCollections) {
     let mut there = there(&[restored]);
     there.aliases.insert("books".into(), restored.into());

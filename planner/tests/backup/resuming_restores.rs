@@ -88,7 +88,7 @@ fn a_resumed_collection_is_not_finished_while_a_peer_may_still_load_it() {
     }
     loaded.remove(&PeerId(2));
     assert!(all_loads_ended(&view, &loaded).is_err());
-    // A frozen peer can return and finish its load as long as it is in Raft.
+    // As long as a frozen peer is a Raft member, it can resume and finish loading its snapshot.
     let mut view = with_dead(&[2]);
     let refusal = all_loads_ended(&view, &loaded).unwrap_err().to_string();
     assert!(refusal.contains("dead peer 2"), "{refusal}");
@@ -102,7 +102,7 @@ fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
     assert!(may_interrupt(&view, &reports("new", LoadState::Running)).is_err());
     let mut loaded = reports("new", LoadState::Loaded);
     assert_eq!(may_interrupt(&view, &loaded), Ok(()));
-    // A live peer that has not reported may be loading.
+    // A live peer that has not reported may still be loading a snapshot.
     loaded.remove(&PeerId(2));
     assert!(may_interrupt(&view, &loaded).is_err());
     assert_eq!(may_interrupt(&with_dead(&[2]), &loaded), Ok(()));

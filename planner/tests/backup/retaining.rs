@@ -37,7 +37,7 @@ fn decision(settings: &RetentionSettings, backups: &[KnownBackup], of: &str) -> 
     decide_retention(settings, backups, false)[&backup_id(of)].clone()
 }
 
-/// `count` backups at 15-minute intervals.
+/// Returns `count` backups at 15-minute intervals.
 fn scheduled_times(first: &str, count: u64) -> Vec<KnownBackup> {
     let interval = Interval::default();
     let mut time = at(first);
@@ -379,7 +379,7 @@ fn deletions_per_pass_are_limited_and_unusable_backups_go_first() {
         .filter(|(_, decision)| matches!(decision, RetentionDecision::Delete { now: true, .. }))
         .map(|(id, _)| id.to_string())
         .collect();
-    // Three deletions, plus the backup that already has a tombstone.
+    // Three expired backups are deleted in this pass, plus the one that already has a tombstone.
     assert_eq!(
         now,
         [

@@ -70,7 +70,7 @@ pub fn copy(bytes: u64) -> Replica {
     }
 }
 
-/// Peers 1 to 3, which all hold the shards 0 and 1 of `articles` and 0 of `notes`.
+/// A cluster of peers 1 to 3, each of which holds shards 0 and 1 of `articles` and shard 0 of `notes`.
 pub fn cluster() -> ClusterView {
     let peer = |id: u64| Peer {
         liveness: Liveness::Alive,

@@ -294,8 +294,8 @@ fn manual_backup_never_takes_a_scheduled_id() {
 }
 
 proptest! {
-    /// However the clock jumps, backup IDs keep increasing, and each ID is a scheduled time that is within the start
-    /// tolerance of the time at which the backup was planned.
+    /// Regardless of clock jumps, backup IDs keep increasing. Each ID is a scheduled time, and its backup was planned
+    /// within the start tolerance of that time.
     #[test]
     fn backups_are_made_in_the_order_of_their_names(
         steps in prop::collection::vec((-4000_i64..4000, any::<bool>()), 1..60),
@@ -330,7 +330,7 @@ proptest! {
         }
     }
 
-    /// Over several days of checks, each scheduled time is either taken or counted as missed, never both.
+    /// Over several days of checks, each scheduled backup is either taken or counted as missed, never both.
     #[test]
     fn every_scheduled_time_is_taken_or_missed(
         began in 0_u64..900,
@@ -358,7 +358,7 @@ proptest! {
                 taken += 1;
             }
         }
-        // Once the last backup's start tolerance has passed, every scheduled time is either taken or missed.
+        // Once the last backup's start tolerance has passed, every scheduled backup has been either taken or missed.
         let last = Utc::from_unix(now).unwrap();
         let settled = interval.next(last).plus(Duration::from_secs(200));
         let input = ScheduleInput {

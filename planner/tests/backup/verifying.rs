@@ -144,7 +144,7 @@ fn least_recently_restored_shard_is_tested_first() {
     ));
     // Both test restores are more than six hours old, so the shards are restored from the newest backup.
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(NEW, 1));
-    // Within six hours a shard is not restored again, whichever backup it was from.
+    // A shard is test-restored at most once in six hours, regardless of the backup.
     for verification in &mut old.verifications {
         verification.at = at("2026-02-28T11:00:00Z");
     }
@@ -164,7 +164,8 @@ fn after_a_failure_the_previous_backup_is_test_restored() {
         "2026-02-28T11:00:00Z",
         &[(0, false), (1, true)],
     ));
-    // The corrupt shard is not test-restored, and an older backup must pass an integrity check first.
+    // The corrupt shard is not test-restored, and an older backup is test-restored only after it passes an integrity
+    // check.
     assert_eq!(next(&[new.clone()]), restoring(NEW, 1));
     new.verifications.push(verification(
         VerificationLevel::L2,
@@ -534,7 +535,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert!(text.contains("for shard 1 of articles, so"), "{text}");
     assert!(text.contains("61 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
-    // A new leader raises the alarm only after it has seen for an hour that the shard fits on no task.
+    // A new leader raises the alarm only after observing for an hour that no task has room for the shard.
     let tests = &mut TestRestores::default();
     assert_eq!(alarm_at(tests, &backups, GIB, 2000), None);
     assert!(alarm_at(tests, &backups, GIB, 2060).is_some());

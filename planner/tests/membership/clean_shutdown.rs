@@ -151,7 +151,7 @@ fn a_joiner_that_came_too_late_starts_over() {
     waits(&silent.rounds(SETTLED), "is reachable (no activity");
 }
 
-/// Leftover tasks of an earlier generation hold no data of this one.
+/// Leftover tasks from an earlier generation hold no data from the current one.
 #[test]
 fn heartbeat_records_of_earlier_generations_do_not_block_the_restore() {
     let mut scene = final_backup();
@@ -522,7 +522,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ending.futile = futile;
         assert_eq!(ending.wanted(), Ok(FinalBackupWay::Alone));
     }
-    // The collections are read again once Qdrant is isolated.
+    // A failed read of the collections does not prevent the final backup: they are read again once Qdrant is isolated.
     let mut unread = ending();
     unread.collections = unknown();
     assert_eq!(unread.wanted(), Ok(FinalBackupWay::Alone));
@@ -575,7 +575,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
             },
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
-        // After a clean shutdown, the data is already in the final backup.
+        // No backup is needed after a clean shutdown, because the final backup already has the data.
         (
             |e| {
                 crashed_alone(e);

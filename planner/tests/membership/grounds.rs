@@ -1,4 +1,4 @@
-//! Tests the refusals to destroy data that `tests/destruction.rs` does not cover: an unlabelled disk, the wrong stage,
+//! Tests the refusals to destroy data that `tests/destruction.rs` does not cover: an unlabeled disk, the wrong stage,
 //! the wrong reason, and a generation that is not higher.
 
 use planner::decision::{DiscardReason, QuarantineReason};
@@ -135,7 +135,7 @@ fn data_is_quarantined_only_for_a_generation_higher_than_its_own() {
         let may = may_quarantine(&over(&newer), &disk, false, proven.as_ref(), None);
         assert_eq!(may.is_ok(), allowed, "{proven:?}");
     }
-    // Passing the disk's own generation as the newer one is refused.
+    // The quarantine is refused if the supposedly newer generation is the disk's own.
     let same = id(1, "one");
     assert!(may_quarantine(&over(&same), &disk, false, Some(&same), None).is_err());
     assert!(may_quarantine(&over(&id(3, "x")), &disk, false, Some(&newer), None).is_err());

@@ -13,7 +13,7 @@ use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport};
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
 use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
 
-/// The dead timeout, which equals four iterations.
+/// The timeout after which a peer is declared dead; it equals four iterations.
 const DEAD_TIMEOUT: Duration = Duration::from_secs(20);
 const COMMIT: u64 = 20;
 
@@ -226,7 +226,7 @@ fn nothing_is_done_without_a_majority_at_the_same_commit_index() {
         |report| report.details.health.layout = layout(COMMIT - 1, "same"),
         |report| report.details.health.layout = None,
         |report| report.details.health.layout = layout(COMMIT, &report.task.0),
-        // Only the leader has different replica states.
+        // All followers have the same replica states; only the leader's differ.
         |report| {
             report.details.health.layout =
                 layout(COMMIT, if report.leads { "same" } else { "other" })

@@ -167,7 +167,7 @@ fn manual_restore_mode_raises_an_alarm_instead_of_claiming() {
         &decision.alarms[..],
         [Alarm::RestoreNeeded { lost: Some(lost), .. }] if *lost == id(1, "one")
     ));
-    // `adopt_fresh` applies only to another stack's cluster, so leaving it enabled cannot replace this stack's own.
+    // `adopt_fresh` applies only to another stack's cluster, so leaving it enabled never replaces this stack's cluster.
     scene.settings.adopt_fresh = true;
     acts(&scene.round(), &Action::Wait);
     scene.settings.stack = Some("green".to_owned());

@@ -13,7 +13,7 @@ use crate::scene::{
     formed, id, probe, record, report, task, unknown, waits,
 };
 
-/// The number of five-second iterations until the timeouts for stalled Raft commits and unreachable peers both expire.
+/// The number of five-second iterations until both timeouts expire: for stalled Raft commits and for unreachable peers.
 pub const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 3;
 
 pub fn peers(ids: impl IntoIterator<Item = u64>) -> std::collections::BTreeSet<PeerId> {
@@ -103,7 +103,7 @@ pub fn held() -> Scene {
     scene
 }
 
-/// What a peer records on its disk when it stops its Qdrant so that task 3 can recover the lost quorum.
+/// The record that a peer writes to its disk when it stops Qdrant for task 3's quorum recovery.
 pub fn hold() -> HoldMark {
     HoldMark {
         task: task(3),
@@ -321,7 +321,7 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
     )));
     stops_for_claim(&mut scene, 3);
     waits(&scene.round(), "to stop Qdrant: task-2");
-    // The claimant does not wait for a survivor that has died since, even if DNS still lists it.
+    // The claimant does not wait for a survivor that has since died, even if DNS still lists it.
     scene.at(2, Probe::Unreachable);
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
@@ -613,7 +613,7 @@ fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation()
     scene.qdrant().is_voter = false;
     waits(&scene.round(), "is not a voter yet");
     scene.qdrant().is_voter = true;
-    // The members whose replicas may replace the local ones must be stable for two heartbeats.
+    // The set of members whose replicas may replace the local ones must be stable for two heartbeats.
     acts(&scene.rounds(2), &Action::Wait);
     acts(
         &scene.round(),

@@ -145,7 +145,7 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
     let decision = scene.round();
     acts(&decision, &Action::Quarantine(grant));
     assert_eq!(decision.state, NodeState::HoldsData);
-    // The leader was itself removed after its report, so nothing authorises the quarantine any more.
+    // The leader was removed after sending its report, so the quarantine is no longer authorized.
     scene.seen.peers.clear();
     kept_for_the_operator(&scene.round());
 }
@@ -189,7 +189,7 @@ fn after_a_long_pause_qdrant_is_suspended_until_a_majority_lists_it_for_a_heartb
     assert!(alone.after(SLEEP).suspend);
     assert!(alone.wait(LOSS_TIMEOUT - ROUND * 2).suspend);
     assert!(!alone.wait(ROUND * 3).suspend);
-    // One member that does not list this peer is no majority, but is enough to keep Qdrant suspended.
+    // If one member does not list this peer, that is not a majority, but it is enough to keep Qdrant suspended.
     let mut denied = among_three(true);
     denied.rounds(3);
     say(&mut denied, false);

@@ -100,8 +100,8 @@ fn whether_there_are_backups_must_be_known() {
     waits(&scene.rounds(3), "not been checked for backups");
 }
 
-/// Only the loss timeout shows that the cluster that made the backups is gone, and only the store's identity shows that
-/// they belong to this service.
+/// The task needs the loss timeout to show that the backed-up cluster is gone, and the store's identity to show that
+/// the backups belong to this service.
 #[test]
 fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_timeout() {
     let first = Action::Claim {
@@ -151,7 +151,7 @@ fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     gone.store().backups = Some(false);
     assert!(abandons(&gone.round(), 2));
 
-    // A claim for an empty cluster can never be formed once backups exist, so it is abandoned even while DNS fails.
+    // An empty cluster may not be bootstrapped once backups exist, so the claim is abandoned even while DNS is failing.
     let mut founds = Scene::claimant();
     founds.store().backups = Some(true);
     founds.dns_fails();
@@ -212,7 +212,7 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     scene.seen.disk.label.as_mut().unwrap().restore = false;
     acts(&scene.round(), &Action::Wait);
     scene.qdrant().leads = true;
-    // The task is alone, but the cluster has reached its initial size before.
+    // The task is alone, but the cluster already reached its initial size in the past.
     let told = ClusterIdentity {
         complete: true,
         restore: false,
@@ -238,8 +238,8 @@ fn a_finished_restore_stays_finished() {
     assert_eq!(scene.round().ready, Ok(()));
 }
 
-/// A task with quarantined data stays ready to protect that data, except when the restore would overwrite the writes
-/// that it receives.
+/// A task with quarantined data stays ready to protect that data, except during a restore, which would overwrite any
+/// writes that the task accepts.
 #[test]
 fn readiness_from_an_earlier_generation_does_not_apply_during_a_restore() {
     let children = [

@@ -164,7 +164,7 @@ pub fn running(qdrant: Qdrant) -> Child {
     Child::Running(Observed::Known(qdrant))
 }
 
-/// Settings, memory and the next observation.
+/// The planner's inputs: its settings, its state between iterations, and the next observation.
 #[derive(Clone, Debug)]
 pub struct Scene {
     pub settings: Settings,
@@ -236,7 +236,7 @@ impl Scene {
         scene
     }
 
-    /// Gives the task a disk of generation `of` without collections.
+    /// Gives the task a disk that belongs to generation `of` and has no collections.
     pub fn disk(mut self, stage: Stage, of: &ClusterIdentity) -> Self {
         self.seen.disk = Disk {
             label: Some(DataLabel::of(of, stage)),

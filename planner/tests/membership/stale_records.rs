@@ -1,5 +1,5 @@
-//! Tests that a heartbeat record is removed only if its task is unreachable and no longer a peer, and nothing is
-//! unknown.
+//! Tests that a heartbeat record is removed only if its task is unreachable and no longer a peer, and all required
+//! observations are available.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -24,7 +24,7 @@ fn data_does_not_start_with_the_store_of_another_cluster() {
     waits(&decision, "this disk belongs to cluster store");
     assert_eq!(decision.state, NodeState::HoldsData);
     assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
-    // A reachable member of the disk's own cluster overrides the store.
+    // A reachable member of the cluster that the disk belongs to takes precedence over the store.
     scene.at(2, confirmed(2, formed(1, "one")));
     acts(&scene.round(), &Action::StartMember);
 }

@@ -121,7 +121,7 @@ fn a_replica_is_dropped_only_in_favour_of_one_that_is_at_least_as_recent() {
         peers([3]),
         "peer 2 stopped earlier"
     );
-    // Peer 1 has stale data, so it rejoins last and no replica is dropped in its favour.
+    // Peer 1 has stale data, so it rejoins last and its replicas never replace another peer's.
     assert_eq!(settled(2, &with_behind(3, [1])), peers([3]));
     assert_eq!(settled(1, &with_behind(3, [1])), peers([2, 3]));
     // The claimant itself has stale data.
@@ -436,7 +436,7 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
         report.details.recovery.claims = Some(claims.clone())
     });
     acts(&scene.round(), &Action::StopForClaim(hold()));
-    // A claim is ignored if it follows another generation or does not list this peer.
+    // A claim is ignored if its predecessor is a different generation, or if it does not list this peer.
     let others = RecoveryClaim {
         survivors: [(PeerId(3), task(3))].into(),
         ..claims.clone()

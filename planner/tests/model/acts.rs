@@ -112,7 +112,7 @@ impl World {
                 }
             }
             Action::Recreate(formed) => {
-                // Recreating takes two writes, and any step may happen between them.
+                // Recreating a generation's records takes two writes, and any other step may happen between them.
                 if !intent.half {
                     if self.identify(i, &formed.store_id).as_ref() == Some(&formed.store_id) {
                         let claim = self.claim_of(i, &formed.generation, formed.previous.as_ref());
@@ -457,7 +457,7 @@ impl World {
         }
     }
 
-    /// Records a newly formed generation, and checks that no detectable member of another one is alive.
+    /// Records a newly formed generation, and checks that no detectable member of another generation is alive.
     fn formed(&mut self, formed: &ClusterIdentity, late: bool) {
         let new = self
             .history
@@ -490,8 +490,8 @@ impl World {
     }
 
     /// Whether a quorum recovery overlooked a detectable task of the previous generation that can still commit, or that
-    /// holds data but is not listed as a survivor. The second case does not apply to a delayed write: it was decided
-    /// before that task resumed, and the task's data is kept.
+    /// holds data but is not listed as a survivor. The second case does not apply if the write to the store was
+    /// delayed: the recovery was then decided before that task resumed, and the task's data is kept.
     fn left_out(&self, formed: &ClusterIdentity, late: bool) -> bool {
         // If the recovering task was paused between its decision and the write, treat the write as delayed.
         let mut founders = self.tasks.iter();
@@ -514,8 +514,8 @@ impl World {
         })
     }
 
-    /// Whether this task starts a quorum recovery although a surviving peer has a higher commit index, and has not
-    /// reported for the whole loss timeout that it cannot start the recovery itself.
+    /// Whether this task starts a quorum recovery ahead of a survivor with a higher commit index. A survivor is exempt
+    /// if it has reported for the whole loss timeout that it cannot start the recovery.
     fn passed_over(&self, i: usize, mark: &ClaimMark) -> bool {
         let waited = self.tasks[i].memory.deferred >= TICK * u32::from(LOSS_TIMEOUT);
         let further = |task: &crate::world::Task| {

@@ -10,7 +10,7 @@ use crate::world::{STEADY, Task, World};
 /// The number of fault-free ticks within which the world must converge.
 const CONVERGENCE_TICKS: u8 = 60;
 
-/// Whether the alarm tells an operator what blocks the cluster. An alarm that only reports progress does not.
+/// Whether the alarm tells an operator what is blocking the cluster, rather than just reporting progress.
 fn names(alarm: &Alarm) -> bool {
     match alarm {
         Alarm::QuorumRecovery { .. } | Alarm::ClusterLost { .. } | Alarm::Adrift { .. } => false,
@@ -159,9 +159,8 @@ impl World {
         Ok(self)
     }
 
-    /// Checks that a world that did not converge explains itself: each task outside the serving cluster raises an
-    /// alarm, or at least one task does if nothing serves. No task may report the loss of a quorum that is still
-    /// attainable.
+    /// Checks that a failure to converge is reported: each task outside the serving cluster raises an alarm, or at
+    /// least one task does if no cluster is serving. No task may report a quorum loss while a quorum is still possible.
     fn is_excused(&self) -> anyhow::Result<()> {
         let served = self.served();
         let calls = |task: &Task| task.alarms.0.iter().any(names);

@@ -15,13 +15,13 @@ pub enum Start {
     Empty,
     /// All tasks are members of generation 1.
     Formed,
-    /// All tasks except `survivors` were just lost, followed by `warm` ticks without faults.
+    /// All tasks except `survivors` were lost, and then `warm` ticks passed without faults.
     Lost {
         survivors: u8,
         asleep: u64,
         warm: u8,
     },
-    /// All tasks were just lost and backups exist, followed by `warm` ticks without faults.
+    /// All tasks were lost while backups exist, and then `warm` ticks passed without faults.
     Gone { asleep: u64, warm: u8 },
 }
 

@@ -155,7 +155,7 @@ impl World {
             cluster_identity: group
                 .filter(|_| is_member)
                 .and_then(|group| self.groups[group].cluster_identity.clone()),
-            // The modelled controller admits every task.
+            // The modeled controller admits every task.
             orders: group.map(|_| allowed(from, GrantKind::Join)),
         }
     }

@@ -15,7 +15,7 @@ use crate::world::{
 pub enum How {
     /// The write is applied and acknowledged.
     Answered,
-    /// The write is applied, but the acknowledgement is lost.
+    /// The write is applied, but the acknowledgment is lost.
     Unanswered,
     /// The write is not acknowledged, and is applied at some later time.
     Late,
@@ -66,7 +66,7 @@ pub enum Step {
     Hit(usize, Fault),
     /// All files in the store are deleted.
     EmptyStore,
-    /// One of a task's lasting faults ends.
+    /// One of a task's persistent faults ends.
     Heal(usize, LastingFault),
 }
 

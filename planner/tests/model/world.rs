@@ -1,5 +1,5 @@
 //! The model of the planner's environment: tasks with disks, a store, Raft clusters and DNS. It is small enough for
-//! exhaustive search, and accurate wherever the rules depend on it.
+//! exhaustive search, and accurate in every detail that the rules depend on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -279,7 +279,7 @@ impl World {
             ready_peers: self.tasks.len(),
             heartbeat: TICK,
             gap: TICK * 3 / 2,
-            // Suspending Qdrant is not modelled, so no pause is long enough to trigger it.
+            // Suspending Qdrant is not modeled, so no pause is long enough to trigger it.
             sleep: Duration::MAX,
             claim_timeout: TICK * u32::from(CLAIM_TIMEOUT),
             loss_timeout: TICK * u32::from(loss),
@@ -289,8 +289,8 @@ impl World {
         }
     }
 
-    /// A cluster that has just lost all but its last `survivors` tasks, the last of which is one entry ahead. A lost
-    /// task is paused if its bit in `asleep` is set, and is otherwise gone with its disk.
+    /// A cluster that has just lost all but its last `survivors` tasks; the last survivor is one Raft entry ahead. A
+    /// lost task is paused if its bit in `asleep` is set; otherwise the task and its disk are gone.
     pub fn half_lost(
         tasks: u8,
         survivors: u8,

@@ -1,5 +1,5 @@
-//! Tests the comparison of replica contents: a difference counts only if it persists, and a repair overwrites only
-//! values that other replicas outvote.
+//! Tests the comparison of replica contents: a difference counts only if it persists, and a repair overwrites a value
+//! only if it is outvoted by other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 

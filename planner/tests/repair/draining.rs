@@ -172,8 +172,8 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
             (|v| unhold(v, 0, ONE), Refusal::NotWhole(shard(0))),
         ],
     );
-    // A rejected protection request also shows a blocked deployment, but does not promise a replacement task. The
-    // remaining tasks must then be enough for the replication factor.
+    // A rejected protection request also indicates a blocked deployment, but does not guarantee a replacement task.
+    // There must then be enough remaining tasks for the replication factor.
     view.service.at_capacity = false;
     details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
@@ -393,8 +393,8 @@ fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
     assert_eq!(drained, [5, 2, 3, 4, 1, 5]);
 }
 
-/// When all tasks run the same revision, ECS stops any unprotected one as soon as more than the desired count are
-/// healthy.
+/// When all tasks run the same revision, ECS stops any unprotected task as soon as the number of healthy tasks exceeds
+/// the desired count.
 #[test]
 fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     let mut view = protected();
@@ -432,8 +432,8 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
             ),
         ],
     );
-    // The new task need not wait during a deployment, because ECS then stops an old task, or if task protection is
-    // unavailable, because readiness alone then paces the update.
+    // The new task need not wait in two cases: during a deployment, where ECS stops an old task, and without task
+    // protection, where only readiness controls the pace of the update.
     view.service.orders.leaving = None;
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
@@ -444,7 +444,8 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     assert_eq!(serve(&view), Ok(()));
 }
 
-/// A shard's last healthy replica may only move to a protected task, except in a single-task service, which has none.
+/// A shard's last healthy replica may only move to a protected task, except in a single-task service, where there is no
+/// such task.
 #[test]
 fn a_last_replica_moves_only_to_a_protected_task() {
     let mut view = protected();
@@ -513,7 +514,7 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
     );
 }
 
-/// If ECS stops a task before its drain has finished, each of its replicas may be dropped if one other exists.
+/// If ECS stops a task before its drain has finished, its replica of a shard may be dropped if the shard has another.
 #[test]
 fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     let mut view = good();
@@ -530,7 +531,8 @@ fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     assert_eq!(may(&view, drop), Ok(()));
 }
 
-/// In a single-task service, ECS stops the old task as soon as the new one is ready, which would lose its replicas.
+/// In a single-task service, ECS stops the old task as soon as the new one is ready, so any replicas still on the old
+/// task would be lost.
 #[test]
 fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained() {
     let mut view = good();

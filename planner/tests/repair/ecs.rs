@@ -59,7 +59,8 @@ impl Sim {
         }
     }
 
-    /// Whether ECS rejects protection requests: it needs to stop a task, and the desired count is already protected.
+    /// Whether ECS rejects protection requests: it needs to stop a task, and the number of protected tasks has reached
+    /// the desired count.
     fn refuses(&self) -> bool {
         let wanted = self.wanted_tasks.unwrap_or(usize::MAX);
         let running = self.peers.values().filter(|p| p.task != Task::Dead).count();
@@ -89,7 +90,7 @@ impl Sim {
     }
 
     /// One step of a deployment that may exceed the desired count by `more` tasks. It starts a task in this zone, or
-    /// stops an unprotected old task if more than the desired count are ready.
+    /// stops an unprotected old task if the number of ready tasks exceeds the desired count.
     pub fn deploy(&mut self, zone: &str, more: usize) {
         let Some(wanted) = self.wanted_tasks else {
             return;

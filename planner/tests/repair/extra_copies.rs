@@ -227,7 +227,7 @@ fn only_replicas_created_beyond_the_desired_count_are_extra() {
     live(&mut view, TWO, unsure());
     // The replica on peer 2 may come back.
     assert_eq!(begun(&view, &replicate(FOUR), &none), one);
-    // Rebuilding an existing replica adds none.
+    // Rebuilding an existing replica does not create an extra one.
     assert_eq!(begun(&view, &replicate(TWO), &none), none);
     // Whichever replica is dropped, the extra one takes its place.
     assert_eq!(begun(&view, &drop_from(TWO), &one), none);

@@ -200,7 +200,7 @@ fn unlisted() -> Refusal {
     Refusal::Unread(None, "500".to_owned())
 }
 
-/// Marks the collection's replication factor as a cached value that Qdrant is not reporting now.
+/// Marks the collection's replication factor as a cached value that Qdrant is not currently reporting.
 pub fn remembered(view: &mut ClusterView) {
     view.service.remembered.insert("c".into());
 }

@@ -109,7 +109,8 @@ fn inconclusive_signals_do_not_confirm_a_failure() {
         heartbeat,
         ..dead()
     };
-    // A truncated DNS response, a listed address and a missing heartbeat record each prove nothing.
+    // None of these proves that the peer is dead: a truncated DNS response, an address that is still in DNS, or a
+    // missing heartbeat record.
     for seen in [
         only(DnsListing::Absent { complete: false }, unknown()),
         only(DnsListing::Listed, unknown()),
@@ -144,7 +145,7 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         tracker.liveness(PEER)
     };
     assert_eq!(unsure_reason(&see(&silent)), &UnsureReason::NoWitness);
-    // The time since the peer was confirmed dead restarts, because it decides when a last replica is declared lost.
+    // The timer since the peer was confirmed dead is reset, because it determines when a last replica is declared lost.
     assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
 }
 

@@ -66,7 +66,7 @@ fn a_request_without_effect_times_out_and_is_retried_from_another_source() {
     assert_eq!(asked(&waiting), []);
     assert!(matches!(waiting.waiting_on[..], [Waiting::Unseen { .. }]));
 
-    // The request counts as failed and backs off, and the other source is tried.
+    // The request counts as failed, its backoff starts, and the other source is tried.
     let next = observe(&sim, &mut memory, 1);
     assert!(matches!(
         next.waiting_on[..],

@@ -29,7 +29,7 @@ use crate::guards::{
 fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, Ticks> {
     let seen = |[seven, eight]: &[u64; 2]| {
         let all = [((PeerId(7), 0), *seven), ((PeerId(8), 0), *eight)];
-        // A replica does not list a clock that it has never seen.
+        // A replica omits any clock from which it has seen no write.
         all.into_iter().filter(|(_, tick)| *tick > 0).collect()
     };
     (1..).map(PeerId).zip(all.iter().map(seen)).collect()

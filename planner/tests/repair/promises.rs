@@ -140,8 +140,8 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
     }
     let ready = sim.peers.values().filter(|p| p.ready).count();
     let enough = |count: usize| sim.wanted_tasks.is_some_and(|wanted| count > wanted);
-    // In a single-task service, no other task becomes ready while the old one holds the remains of a lost shard,
-    // which stay there until an operator decides.
+    // In a single-task service, no other task becomes ready while the old one holds a replica of a lost shard. That
+    // replica stays until an operator intervenes.
     let held = sim.wanted_tasks == Some(1) && ready == 1 && !sim.losses.is_empty();
     if sim.complete && !held && !enough(ready) && sim.peers.values().any(|p| !p.ready && !p.leaving)
     {

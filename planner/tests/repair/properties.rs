@@ -43,7 +43,7 @@ fn complete(view: &mut ClusterView, action: &RepairAction) {
     view.service.extra = copies;
 }
 
-/// Records enough comparisons that find all replicas identical.
+/// Records enough matching comparisons for the replicas to count as identical.
 fn compare(extra: &mut ExtraReplicas, view: &ClusterView) {
     let same = |shard: &ShardRef| {
         let holders = view.shard(shard)?.replicas.keys();
@@ -558,7 +558,7 @@ fn other_cluster_shapes_converge_to_a_balanced_state() {
     for peers in [1_usize, 2, 3, 4, 5, 6, 9] {
         for zones in [&zones[..1], &zones[..2], &zones[..3]] {
             for heap in [1_u64, peers as u64] {
-                // Start with all shards on one peer, each with one of its three replicas.
+                // Initially each shard has only one of its three replicas, and all of them are on the same peer.
                 let began = [vec![heap], vec![heap], vec![heap]];
                 let mut view = even_view(zones, peers, &began, 3);
                 run_to_rest(&mut view);

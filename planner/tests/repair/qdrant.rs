@@ -1,4 +1,4 @@
-//! A model of the Qdrant behaviour that repairs depend on (docs/qdrant.md): the requests that it rejects, and the
+//! A model of the Qdrant behavior that repairs depend on (docs/qdrant.md): the requests that it rejects, and the
 //! recovery that it does or does not perform by itself.
 
 use std::time::Duration;

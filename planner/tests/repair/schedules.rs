@@ -134,8 +134,8 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     for _ in 0..RECOVERY_ITERATIONS {
         deploy(&mut sim, &mut rng, zones, more);
         step(&mut sim)?;
-        // The deployment continues until no old task is left, unless one holds the remains of a lost shard, which
-        // needs an operator.
+        // The deployment continues until no old task is left, unless one holds a replica of a lost shard, which
+        // requires operator action.
         let keeps = |peer: &PeerId| remains(&sim, *peer);
         let old = sim.old().any(|peer| !keeps(&peer)) && !sim.old().any(|peer| keeps(&peer));
         let rolling = sim.complete && sim.wanted_tasks.is_some() && old;

@@ -130,7 +130,7 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             },
             Refusal::Listed(NINE),
         ),
-        // The peer has only just been observed missing, so the grace period applies.
+        // The peer's absence was only just observed, so the grace period applies.
         (|v| v.service.unlisted.clear(), too_soon(2)),
         (
             |v| {

@@ -52,7 +52,7 @@ pub struct Ordering {
 
 /// A Raft log index, and a counter within that index.
 type Term = (u8, u8);
-/// A write, and the Raft index that its sender had applied when it chose the ticket.
+/// A write's idempotency key: the write, and the Raft index that its sender had applied when it chose the key.
 type Ticket = (usize, u8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -185,7 +185,7 @@ impl Ordering {
             return None;
         }
         if !node.owns_term || node.term.0 < fence(node.applied) {
-            // The counter only has to increase; the bound keeps the search finite.
+            // The term counter only has to increase; its upper bound keeps the search finite.
             let round = if node.term.0 == node.applied {
                 node.term.1 + 1
             } else {
@@ -242,7 +242,7 @@ impl World {
     fn commit(&mut self) -> Option<()> {
         (self.committed < BACK).then(|| self.committed += 1)?;
         if self.committed == BACK {
-            // The source forwards every write until it applies the end of the transfer.
+            // The transfer's source forwards every write until it applies the Raft entry that finishes the transfer.
             self.nodes[FIRST].value = self.nodes[NEXT].value;
             (self.nodes[FIRST].applied, self.nodes[NEXT].applied) = (BACK, BACK);
         }

@@ -45,7 +45,7 @@ pub struct Setting {
     pub moves: bool,
     /// Replicas may be dropped or marked Dead, and transfers aborted, at any time.
     pub losses: bool,
-    /// Transfer requests may time out and be resent, and an acknowledgement may belong to an earlier transfer.
+    /// Transfer requests may time out and be resent, and an acknowledgment may belong to an earlier transfer.
     pub late: bool,
     /// A replica may be disabled locally because an earlier write failed on it.
     pub disabled: bool,

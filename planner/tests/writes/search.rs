@@ -9,7 +9,8 @@ use crate::rules::Setting;
 use crate::steps::Step;
 use crate::world::{World, Write};
 
-/// For one in this many states, chosen by hash, checks that a write is acknowledged once all nodes have caught up.
+/// The sampling interval for a liveness check: in states sampled by hash, a write must be acknowledged once all nodes
+/// have caught up.
 const CAUGHT_UP_EVERY: u64 = 16;
 
 pub const NOTHING_MISSING: &str = "no acknowledged write is missing";

@@ -270,8 +270,8 @@ impl World {
         Some(())
     }
 
-    /// Once all nodes have applied the whole log, a write must be acknowledged without any new Raft entry, so even
-    /// without a quorum and during transfers.
+    /// Once all nodes have applied the whole log, a write must be acknowledged without any new Raft entry. Writes
+    /// therefore succeed even without a quorum and during transfers.
     pub fn acknowledges_when_caught_up(&self, setting: &Setting) -> bool {
         let mut caught_up = self.clone();
         while !caught_up.copies.is_empty() {

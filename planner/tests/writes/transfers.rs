@@ -1,8 +1,8 @@
-//! The behaviour of a transfer's source and target.
+//! The behavior of a transfer's source and target.
 //!
 //! It follows `shards/transfer/{driver,stream_records,snapshot,wal_delta}.rs`: the source sends the data, then the
-//! updates queued meanwhile, then forwards updates until it applies the finish entry. Qdrant waits only ten seconds
-//! for all nodes to learn of the transfer, so the model does not assume that they have.
+//! updates queued in the meantime, then forwards updates until it applies the finish entry. Qdrant waits only ten
+//! seconds for all nodes to learn of the transfer, so the model does not assume that they have.
 
 use crate::raft::{Method, Replica};
 use crate::rules::{Rule, Setting};
@@ -21,7 +21,7 @@ fn driver_at(world: &World, node: usize, stage: Stage) -> Option<Driver> {
 pub fn send_copy(world: &mut World, node: usize) -> Option<()> {
     let driver = driver_at(world, node, Stage::Begun)?;
     let transfer = driver.running.transfer;
-    // The source waits until the target has applied the start of the transfer.
+    // The source waits until the target has applied the Raft entry that starts the transfer.
     if world.nodes[transfer.to].applied < driver.running.start || world.copies.len() == COPIES {
         return None;
     }
@@ -74,7 +74,7 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
     let fenced = setting.keeps(Rule::CopiesAreFenced) && world.refuses(setting, copy.to, sender);
     let late = setting.keeps(Rule::OvertakenCopiesAreRefused) && copy.overtaken;
     let taken = open && !fenced && !late;
-    // Either of two timed-out payloads may be the later one, so neither is assumed to be rejected.
+    // If two payloads both timed out, either may be the newer one, so neither is marked as superseded.
     for other in &mut world.copies {
         let same = (other.from, other.start) == (copy.from, copy.start);
         other.overtaken |= same && other.given_up && !copy.given_up;

@@ -77,7 +77,7 @@ pub struct World {
     pub copies: Vec<SentCopy>,
     /// The transfers, by start index, whose target is ready to become Partial.
     pub recovered: Few,
-    /// The transfers, by start index, that their source has reported as finished.
+    /// The transfers, by start index, that have been reported as finished by their source.
     pub finished: Few,
     pub write: Write,
     /// The replicas that rejected the write and were treated as failed.

@@ -71,7 +71,7 @@ pub(crate) struct UpdateQueueInfo {
     pub deferred_points: u64,
 }
 
-/// Stands for both `WithPayloadSelector` and `WithVectorsSelector`, which are encoded alike.
+/// Represents both `WithPayloadSelector` and `WithVectorsSelector`, which have the same encoding.
 #[derive(Message)]
 pub(crate) struct Selector {
     #[prost(bool, tag = "1")]

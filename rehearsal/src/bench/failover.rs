@@ -1,4 +1,5 @@
-//! `bench-failover`: the latency of a write sent just after the replica that orders its shard's writes has failed.
+//! `bench-failover`: measures the latency of a write sent just after its shard's first replica (the one that orders
+//! writes) has failed.
 
 use std::process::ExitCode;
 use std::time::Instant;

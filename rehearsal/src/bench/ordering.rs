@@ -1,4 +1,5 @@
-//! `bench-ordering`: what the default write ordering costs, against `ordering=weak` on the same cluster.
+//! `bench-ordering`: measures the cost of the default write ordering, compared with `ordering=weak` on the same
+//! cluster.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};

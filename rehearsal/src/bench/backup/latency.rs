@@ -38,7 +38,7 @@ pub(super) struct Latency {
     with_p99_ms: Option<Spread>,
     streamed_p50_ms: Option<Spread>,
     streamed_p99_ms: Option<Spread>,
-    /// The median latency during a backup, relative to that without one.
+    /// The ratio of the median latency during a backup to the median latency without one.
     p50_ratio: Option<f64>,
     p99_ratio: Option<f64>,
     /// The duration of the backups during the measurement, in seconds.

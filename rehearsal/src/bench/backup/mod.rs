@@ -43,7 +43,7 @@ const LOSS: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Amount {
     pub points: u64,
-    /// The dimensions of each vector.
+    /// The number of dimensions of each vector.
     pub dimensions: usize,
 }
 
@@ -151,7 +151,7 @@ async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
         ("ENTRYPOINT_PROBE_TIMEOUT", "1s"),
         ("ENTRYPOINT_STORE_TIMEOUT", "5s"),
         ("ENTRYPOINT_COPIES", &copies.to_string()),
-        // Scheduled backups practically never run.
+        // The interval is long enough that scheduled backups practically never run.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h"),
         // Verification would read each new backup during the next measurement.
@@ -309,7 +309,7 @@ impl Loaded {
     }
 
     async fn print_memory(&self) {
-        // The entrypoint returns memory to the OS every ten seconds.
+        // Wait until the entrypoint has returned memory to the OS, which it does every ten seconds.
         tokio::time::sleep(Duration::from_secs(12)).await;
         let tasks = self.world.ecs.running();
         let now = tasks

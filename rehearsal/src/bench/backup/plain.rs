@@ -1,4 +1,5 @@
-//! The baseline of the restore benchmarks: what an operator would do with a running cluster of plain Qdrants.
+//! The baseline of the restore benchmarks: the steps that an operator would take on a running Qdrant cluster without
+//! the entrypoint.
 //!
 //! It creates each collection and recovers all its replicas at once. The files are served over HTTP, as with the
 //! entrypoint, or hard-linked into each Qdrant's snapshots directory to simulate a shared directory.
@@ -45,7 +46,7 @@ pub(super) struct Files {
     direct: Direct,
 }
 
-/// A cluster of plain Qdrants that is being restored.
+/// A Qdrant cluster without the entrypoint that is being restored.
 struct Target<'a> {
     bench: Bench<'a>,
     hosts: BTreeMap<u64, String>,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{COLLECTION, Loaded};
 use crate::report::figures::Spread;
 
-/// Ids from this one up are reserved for this benchmark.
+/// The first point id of the range that is reserved for this benchmark.
 const NEW: u64 = 1 << 40;
 
 #[derive(Debug, Serialize)]

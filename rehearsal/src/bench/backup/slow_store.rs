@@ -40,7 +40,7 @@ pub(crate) async fn main(
     let mut ids = 0..points;
     for run in 1..=runs {
         for (latency, backups, restores) in &mut results {
-            // New ids give new vectors, so the repository has none of their chunks.
+            // New ids produce new vectors, so none of their chunks are in the repository yet.
             ids = ids.end..ids.end + points;
             let host = world.leader().map_err(broken)?.address.to_string();
             direct.create(&host, "original", weight, SHARDS, 1).await?;
