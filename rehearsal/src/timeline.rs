@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::lock;
 
-/// The kinds of timeline event; each is printed with its own colour and symbol.
+/// The kinds of timeline event; each is printed with its own color and symbol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -106,7 +106,7 @@ impl Timeline {
         let who = names.join(" ");
         let line = format!("{:>8.2}s  {mark:<3} {who:<18} {}", event.at, event.text);
         let mut out = std::io::stdout().lock();
-        // Ignore a closed pipe: the run must survive to stop its child processes.
+        // Ignore a closed pipe, because this process must keep running to stop its child processes.
         let _ = if self.colour {
             writeln!(out, "\x1b[{colour}m{line}\x1b[0m")
         } else {

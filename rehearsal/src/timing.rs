@@ -78,7 +78,7 @@ pub(crate) const STILL: Duration = Duration::from_millis(500);
 pub(crate) const WATCH: Duration = Duration::from_secs(6);
 /// How long a child process may outlive its parent.
 pub(crate) const ORPHAN: Duration = Duration::from_secs(2);
-/// How long a task must have been running again after a pause before it receives traffic.
+/// How long a task must run after being resumed before it receives traffic.
 pub(crate) const PROVEN: Duration = Duration::from_secs(3);
 /// The value of `ENTRYPOINT_DEAD_TIMEOUT` in [`REPAIR`].
 pub(crate) const DEAD: Duration = Duration::from_secs(3);

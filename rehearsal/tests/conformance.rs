@@ -1,9 +1,9 @@
-//! Tests each Qdrant cluster behaviour that the entrypoint relies on. They always run against the stand-in, and against
-//! the real binary when `QDRANT_BIN` is set. Where the two differ, the stand-in is wrong.
+//! Tests each Qdrant cluster behavior that the entrypoint relies on. The tests always run against the stand-in, and
+//! against the real binary when `QDRANT_BIN` is set. Where the two differ, the stand-in is wrong.
 //!
-//! Every test of `real::` prints `skipped:` on stderr when there is no real binary.
+//! Every test in `real::` prints `skipped:` on stderr when there is no real binary.
 //!
-//! Tests must pass on a busy machine. They wait only for stable states, and pin transient ones (with
+//! Tests must pass on a busy machine. They wait only for stable states, and hold transient states in place (with
 //! `Spec::without_recovery` or a stopped peer). They call `Node::catch_up` before asserting on a change made by another
 //! node, and check durations with `assert_took`.
 
@@ -60,7 +60,7 @@ mod snapshots;
 #[path = "conformance/transfers.rs"]
 mod transfers;
 
-/// Generates a stand-in test and a real-binary test for each behaviour (an `async fn(Lab)`).
+/// Generates a stand-in test and a real-binary test for each behavior (an `async fn(Lab)`).
 macro_rules! behaviours {
     ($($name:ident),* $(,)?) => {
         mod standin {

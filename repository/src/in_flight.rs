@@ -42,7 +42,7 @@ impl<T: Send + 'static> InFlight<T> {
 
 impl<T> Drop for InFlight<T> {
     fn drop(&mut self) {
-        // The owner has failed or was cancelled, and nothing relies on these results.
+        // The queue's owner has failed or was canceled, so these results are not needed.
         self.0.drain(..).for_each(|thread| drop(thread.join()));
     }
 }

@@ -12,7 +12,7 @@ use super::{Error, Id, Kind, Repository};
 
 /// The maximum number of passes over the index files in one refresh. A concurrent prune makes a second pass necessary.
 const PASSES: u32 = 10;
-/// The first byte of a compressed index or snapshot file. Uncompressed ones start like JSON.
+/// The first byte of a compressed index or snapshot file. Uncompressed files are plain JSON.
 const COMPRESSED: u8 = 2;
 
 /// Maps each chunk ID to its locations in packs.
@@ -105,7 +105,8 @@ impl Known {
         reliable.map(|pack| (pack.id, pack.end)).collect()
     }
 
-    /// Adds packs to the index, skipping known ones. A pack counts as marked for deletion only if all its entries are.
+    /// Adds packs to the index, skipping known ones. A pack counts as marked for deletion only if every index entry for
+    /// it is marked.
     pub(crate) fn add(&mut self, packs: Vec<Packed>, marked: bool) {
         for pack in packs.into_iter().filter(|pack| !pack.blobs.is_empty()) {
             let number = self.numbers.get(&pack.id);

@@ -74,8 +74,9 @@ impl Index {
 
 impl Repository {
     /// Lists the index files. A listing is not atomic: during a prune it can miss both a new file and the files that it
-    /// replaces. It is therefore accepted only if it equals `known` or includes the whole previous listing. Otherwise a
-    /// removal has been seen, and since a prune writes all new files before removing any, the next listing is complete.
+    /// replaces. A listing is therefore accepted only if it equals `known` or includes the whole previous listing.
+    /// Otherwise a file was removed in between, and the next listing is complete, because a prune writes all new files
+    /// before removing any.
     pub(crate) fn list_index(&self, known: &BTreeSet<Id>) -> Result<BTreeSet<Id>, Error> {
         let list = || self.list(Kind::Index).map(BTreeSet::from_iter);
         let earlier = list()?;
@@ -95,7 +96,7 @@ impl Repository {
         let mut files = Vec::new();
         let mut packs: Vec<(Packed, bool)> = Vec::new();
         let mut positions = HashMap::new();
-        // If a pack is listed twice, prefer the entry that keeps it longer.
+        // If a pack is listed twice, prefer the entry under which the pack is retained longer.
         let rank = |pack: &Packed, marked: bool| (!marked, !pack.blobs.is_empty(), pack.time);
         for id in self.list_index(&BTreeSet::new())? {
             let index = self.index(id)?;

@@ -20,8 +20,8 @@ const TAG: usize = 16;
 /// The number of bytes that encryption adds.
 pub(crate) const OVERHEAD: usize = NONCE + TAG;
 
-/// scrypt costs as `(log N, p)`: strong for a user's password, which briefly takes 32 MiB, and weak for the well-known
-/// default password.
+/// The scrypt cost parameters as `(log N, p)`. The strong cost, for a user's password, briefly uses 32 MiB; the weak
+/// cost is for the well-known default password.
 const STRONG_COST: (u32, u64) = (15, 4);
 const WEAK_COST: (u32, u64) = (10, 1);
 /// Limits on a key file's scrypt parameters, because a failed allocation would abort the process.
@@ -123,7 +123,8 @@ impl Key {
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
         let body = sealed.get_mut(NONCE..).unwrap_or_default();
-        // Encryption fails only above 2^36 bytes, and every reader would reject the resulting all-zero tag.
+        // Encryption fails only for inputs larger than 2^36 bytes. The tag would then be all zeros, which every reader
+        // rejects.
         let tag = self.cipher().encrypt_in_place_detached(&nonce, &[], body);
         sealed.extend_from_slice(&tag.unwrap_or_default());
         sealed
@@ -225,7 +226,8 @@ pub(crate) fn find(files: &dyn Files, passwords: &[&str]) -> Result<Option<Unloc
         refused = keys.refused;
     }
     Err(match refused {
-        // Not `Error::Damaged`: callers would then report the backups as corrupt, although they may be intact.
+        // Do not return `Error::Damaged`: callers would then report the backups as corrupt, although they may be
+        // intact.
         Some(why) => Error::Files(why.into()),
         None => Error::Password {
             place: files.describe(),
@@ -289,8 +291,8 @@ fn random() -> [u8; 64] {
 }
 
 impl KeyFile {
-    /// The two copies of this key file to store, which differ by a trailing newline. With a single copy, losing one
-    /// file would lose all backups.
+    /// Returns the two copies of this key file to store, which differ by a trailing newline. With a single copy, the
+    /// loss of one file would make all backups unreadable.
     pub(crate) fn copies(&self) -> [(Id, Vec<u8>); 2] {
         let copies = [self.bytes.clone(), [self.bytes.as_slice(), b"\n"].concat()];
         copies.map(|copy| (hash(&copy), copy))

@@ -4,7 +4,7 @@
 use super::key::hash;
 use super::{Error, Repository};
 
-/// restic never considers this lock stale: its time is in the future, and no host has this name.
+/// restic never considers this lock stale: its timestamp is in the future, and its hostname matches no real host.
 const LOCK: &str = r#"{"time":"2200-01-01T00:00:00Z","exclusive":false,"hostname":"the Qdrant cluster (do not unlock)","username":"entrypoint","pid":1}"#;
 
 impl Repository {

@@ -1,4 +1,5 @@
-//! Detects lost or corrupt repository files and repairs what it can, so that one lost file does not lose every backup.
+//! Detects lost or corrupt repository files and repairs them where possible, so that a single lost file does not make
+//! every backup unusable.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use super::key::{NO_ID, new_config};
 use super::pack::{Packed, read_contents};
 use super::{Error, Id, Kind, Repository};
 
-/// Up to this many packs, one full listing is cheaper than listing each of the 256 pack directories.
+/// With at most this many packs, one full listing is cheaper than listing each of the 256 pack directories.
 const FEW_PACKS: usize = 4096;
 /// The maximum number of directories listed concurrently.
 const LISTINGS: usize = 16;

@@ -172,7 +172,7 @@ pub(crate) fn unpack(key: &Key, id: Id, sealed: &[u8], raw: Option<u32>) -> Opti
     (hash(&plain) == id).then_some(plain)
 }
 
-/// Converts a length, which always fits in practice: packs stay far below 4 GiB, and the largest chunk is 4 MiB.
+/// Converts a length to `u32`. It always fits in practice: packs stay far below 4 GiB, and the largest chunk is 4 MiB.
 fn to_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Collects new chunks in packs, uploads those in the background, and records them in the index.
+//! Collects new chunks into packs, uploads the packs in the background, and records them in the index.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use super::{Error, Id, Repository};
 
 /// The maximum number of concurrent uploads. Each holds a pack in memory, in addition to the one being filled.
 const UPLOADS: usize = 4;
-/// The initial and maximum number of packs between index checkpoints. The number doubles each time, so a short attempt
-/// keeps some progress and a long one writes few index files.
+/// The initial and maximum number of packs between index checkpoints. The number doubles after each checkpoint, so an
+/// upload that fails early keeps some progress and a long upload writes few index files.
 const CHECKPOINT_PACKS: (usize, usize) = (4, 256);
 /// A slow upload is checkpointed after this long, regardless of the number of packs.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(120);

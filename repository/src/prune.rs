@@ -36,7 +36,7 @@ impl Default for Patience {
 /// A pack is repacked if less than 1/`REPACK_RATIO` of it is still needed.
 const REPACK_RATIO: u64 = 2;
 
-/// A timestamp further in the future than this comes from a wrong clock rather than from skew.
+/// The maximum clock skew. A timestamp further in the future than this is assumed to come from an incorrect clock.
 const MAX_SKEW: SignedDuration = SignedDuration::from_hours(24);
 
 /// The time since a pack was written or marked. A missing or far-future timestamp is reset to `now`.
@@ -76,7 +76,8 @@ impl Repository {
         self.prune_into(Some(Packer::new()), now, patience)
     }
 
-    /// Like [`Repository::prune`], but for a full store: it does not repack, so partly needed packs are kept.
+    /// Like [`Repository::prune`], but for a store that is out of space: it does not repack, so partially used packs
+    /// are kept.
     ///
     /// # Errors
     /// Same as [`Repository::prune`].
@@ -93,7 +94,8 @@ impl Repository {
         let (read, mut all) = self.every_index()?;
         self.mark_unlisted(&mut all)?;
         let needed = match self.needed() {
-            // Corruption can block deletion for months. Still compact the index, because every backup adds index files.
+            // Corruption can block deletion for months. Compact the index anyway, because every backup adds index
+            // files.
             Err(damage @ Error::Damaged { .. }) => {
                 self.replace_index(&read, all)?;
                 return Err(damage);
@@ -108,7 +110,7 @@ impl Repository {
         let listed: HashSet<Id> = blobs.map(|blob| blob.id).collect();
         // A needed chunk that is in no index may be in a pack whose header is corrupt.
         let all_found = needed.is_subset(&listed);
-        // Mark suspect packs for deletion. They are recovered below only if they hold the only copy of a needed chunk.
+        // Mark suspect packs for deletion. They are unmarked below only if they hold the only copy of a needed chunk.
         let suspect_ids: BTreeSet<Id> = self.list(Kind::Doubt)?.into_iter().collect();
         let (packs, mut suspect_packs): (_, Vec<_>) = all
             .packs
@@ -119,7 +121,7 @@ impl Repository {
             .iter_mut()
             .for_each(|pack| pack.time = Some(now));
         all.packs_to_delete.extend(suspect_packs);
-        // If two marked packs hold a needed chunk, the first one is recovered, so sort the intact packs first.
+        // If two marked packs hold a needed chunk, the first one is unmarked, so sort the intact packs first.
         all.packs_to_delete
             .sort_by_key(|pack| suspect_ids.contains(&pack.id));
         let mut plan = Plan::default();

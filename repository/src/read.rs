@@ -8,7 +8,7 @@ use super::pack::{plain_length, unpack};
 use super::read_ahead::ReadAhead;
 use super::{Error, Id, Repository};
 
-/// The minimum time for which a chunk's verification is remembered. All readers in the process share that record.
+/// The minimum time that a chunk stays in the cache of verified chunks, which all readers in the process share.
 const VERIFIED_TTL: Duration = Duration::from_secs(15 * 24 * 3600);
 
 /// A sequential reader for one file in the repository.
@@ -19,7 +19,7 @@ pub struct Reader {
     chunk: Vec<u8>,
     /// The number of bytes of `chunk` already returned.
     position: usize,
-    /// Whether the chunks that are read are recorded as verified.
+    /// Whether this reader records the chunks that it reads as verified.
     verifies: bool,
 }
 
@@ -45,8 +45,9 @@ impl Repository {
         }
     }
 
-    /// Opens only those chunks of a `size`-byte file that were not verified in the last `within` or have since become
-    /// suspect. Reading to the end verifies the whole file at the cost of reading only its new data.
+    /// Opens a `size`-byte file for verification, reading only the chunks that were not verified within the duration
+    /// `within` or have since become suspect. Reading to the end verifies the whole file at the cost of reading only
+    /// its new data.
     ///
     /// # Errors
     /// Same as [`Repository::read`].
@@ -150,7 +151,7 @@ impl Reader {
     /// Reads the next bytes into `buffer` and returns their count, or 0 at the end of the file.
     ///
     /// # Errors
-    /// After any error the reader can only be dropped.
+    /// After any error, the reader is unusable and must be dropped.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         while self.position == self.chunk.len() {
             (self.chunk, self.position) = (Vec::new(), 0);

@@ -68,11 +68,12 @@ impl Writer {
     /// Appends `bytes`.
     ///
     /// # Errors
-    /// After any error the writer can only be dropped.
+    /// After any error, the writer is unusable and must be dropped.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.size += bytes.len() as u64;
         self.rest.extend_from_slice(bytes);
-        // Cut only with a maximum-size chunk buffered, so that boundaries do not depend on the sizes of the writes.
+        // Cut a chunk only when the buffer holds at least the maximum chunk size, so that chunk boundaries do not
+        // depend on the sizes of the writes.
         while self.rest.len() >= MAX_CHUNK as usize {
             self.cut()?;
         }

@@ -169,7 +169,7 @@ fn every_corrupt_pack_is_detected_without_false_positives() {
         }
         fs::write(&at, before).unwrap();
     }
-    // Two files, each with a data pack and a tree pack, each corrupted in three ways.
+    // Two files, each with a data pack and a tree pack, and each pack is corrupted in three ways.
     assert_eq!(found, 12);
     assert!(read(&open(dir.path()), written.tree).unwrap() == content);
 }

@@ -29,7 +29,7 @@ pub(crate) struct HardState {
     pub commit: u64,
 }
 
-/// Raft's configuration; the joint fields are always empty.
+/// The Raft membership configuration. The joint consensus fields are always empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[allow(missing_docs)] // Raft's own names.
 pub(crate) struct ConfState {
@@ -80,7 +80,7 @@ impl Persistent {
 }
 
 impl Disk {
-    /// Opens a storage directory. If it is empty, initialises it with `peer_id` or a random id.
+    /// Opens a storage directory. If it is empty, initializes it with `peer_id` or a random id.
     pub(crate) fn open(root: &Path, peer_id: Option<u64>) -> io::Result<(Self, Persistent)> {
         fs::create_dir_all(root.join("collections_meta_wal"))?;
         let disk = Self {
@@ -114,7 +114,8 @@ impl Disk {
         replace(&self.state_path(), &serde_json::to_vec(state)?)
     }
 
-    /// Reads the Raft log. A last line truncated by a kill was never acknowledged and is dropped.
+    /// Reads the Raft log. If the process was killed while writing the last line, that entry was never acknowledged and
+    /// is discarded.
     pub(crate) fn load_log(&self) -> io::Result<Vec<Entry>> {
         let Ok(text) = fs::read_to_string(self.log_path()) else {
             return Ok(Vec::new());
@@ -155,8 +156,8 @@ impl Disk {
         replace(&self.log_path(), &lines(log.iter())?)
     }
 
-    /// The collections that this peer held before it was re-initialised to join another cluster. Qdrant stores this
-    /// with each collection's data.
+    /// Loads the collections that this peer held before it was reinitialized to join another cluster. Qdrant stores
+    /// this information with each collection's data.
     pub(crate) fn load_held(&self) -> io::Result<BTreeMap<String, Collection>> {
         match fs::read(self.held_path()) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),

@@ -113,7 +113,7 @@ fn fits(data_type: &str, value: &Value) -> bool {
     }
 }
 
-/// Splits a path such as `a.b` or `"a b".c` into keys; `None` if it is invalid. Array indexes are not modelled.
+/// Splits a path such as `a.b` or `"a b".c` into keys; `None` if it is invalid. Array indexes are not modeled.
 pub(crate) fn path(field: &str) -> Option<Vec<String>> {
     let mut keys = Vec::new();
     let mut rest = field;

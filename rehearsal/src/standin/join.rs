@@ -1,5 +1,5 @@
-//! Startup before consensus runs: bootstrap, join through a peer, restart or re-initialise. Also the receiving side of
-//! a join (upstream tonic/api/raft_api.rs:64-178).
+//! Startup before consensus runs: bootstrap, join through a peer, restart or reinitialize. Also handles join requests
+//! from other peers (upstream tonic/api/raft_api.rs:64-178).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

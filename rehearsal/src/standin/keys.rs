@@ -25,7 +25,7 @@ impl fmt::Display for ShardKey {
     }
 }
 
-/// The `shard_key` of a point request. Qdrant's third form, a key with a fallback, is not modelled.
+/// The `shard_key` of a point request. Qdrant's third form, a key with a fallback, is not modeled.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Selector {
@@ -100,8 +100,8 @@ impl Collection {
         states.all(|state| state == ReplicaState::Active)
     }
 
-    /// Creates a shard key's shards. Their ids continue after the current highest, starting at 1, so the ids of a
-    /// deleted key can be reused by another key.
+    /// Creates a shard key's shards. Shard ids start at 1 and continue after the highest existing id, so a new key can
+    /// reuse the shard ids of a deleted key.
     pub(super) fn create_key(
         &mut self,
         name: &str,

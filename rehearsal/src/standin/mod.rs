@@ -1,9 +1,9 @@
-//! A stand-in that simulates Qdrant's cluster behaviour. It accepts Qdrant's flags and `QDRANT__…` variables, serves
-//! the part of the REST API that the entrypoint uses, and runs a real replicated log over the p2p port. Its peer
-//! protocol is not Qdrant's, so it cannot join a real cluster.
+//! A stand-in that simulates Qdrant's cluster behavior. It accepts Qdrant's flags and `QDRANT__…` variables, serves the
+//! part of the REST API that the entrypoint uses, and runs a real replicated log over the p2p port. Its peer protocol
+//! is not Qdrant's, so it cannot join a real cluster.
 //!
-//! The stand-in must not be more forgiving than Qdrant: it rejects, loses and delays what Qdrant does. The conformance
-//! suite (`tests/conformance.rs`) runs the same tests against it and the real binary.
+//! The stand-in must not be more forgiving than Qdrant: it must reject, lose and delay the same operations. The
+//! conformance suite (`tests/conformance.rs`) runs the same tests against it and the real binary.
 
 mod aliases;
 mod client;

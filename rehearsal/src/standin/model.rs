@@ -11,7 +11,7 @@ use crate::standin::error::ApiError;
 use crate::standin::keys::ShardKey;
 use crate::standin::raft::message::ConfChange;
 
-/// State of a replica, as Qdrant spells it.
+/// The state of a replica, using Qdrant's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReplicaState {
     /// The replica is complete and readable.
@@ -160,7 +160,7 @@ pub(crate) enum Effect {
     ClearShard { collection: String, shard_id: u32 },
     /// Delete the local replica.
     DropShard { collection: String, shard_id: u32 },
-    /// Run a transfer of which this peer is the source.
+    /// Run an outgoing shard transfer from this peer.
     DriveTransfer {
         collection: String,
         transfer: Transfer,

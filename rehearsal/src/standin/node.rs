@@ -51,7 +51,7 @@ pub(crate) struct Inner {
     pub model: Model,
     /// The id of the peer that bootstrapped the cluster.
     pub first_voter: u64,
-    /// The leader's id as of the last change of role or leader; `None` until such a change has happened.
+    /// The Raft leader's id as of the last role or leader change; `None` before the first such change.
     pub leader: Option<u64>,
     /// Raft messages that could not be delivered, by peer address.
     pub failures: BTreeMap<String, Failure>,
@@ -67,7 +67,7 @@ pub(crate) struct Inner {
     pub fences: Fences,
     /// The shards (collection, shard) for which this process has already sent its first write, with clock tick 0.
     pub clocks: HashSet<(String, u32)>,
-    /// The collection name of each collection snapshot recovery in progress.
+    /// The names of the collections that are being recovered from a snapshot, one entry per recovery.
     pub recoveries: Vec<String>,
     unpatched: bool,
     soft: (Role, u64),
@@ -234,8 +234,8 @@ impl Node {
             Ok(Some(inner.proposals))
         })?;
         if let Some(proposal) = first {
-            // Time out in a separate task: in Qdrant a request continues after its client disconnects, and until it
-            // ends, identical requests wait for it instead of proposing again.
+            // Run the timeout in a separate Tokio task: in Qdrant, a request keeps running after its client
+            // disconnects, and identical requests wait for it instead of making a new proposal.
             let (node, key) = (Arc::clone(self), key.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(timeout).await;

@@ -31,8 +31,8 @@ pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)
     tokio::spawn(async move {
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, QUEUE).await > 0 {
-            // After a message, Qdrant's consensus loop waits a tenth of a tick for more before it acts (upstream
-            // consensus.rs, `advance_node`). A new peer needs six such hops until it is promoted.
+            // After receiving a message, Qdrant's consensus loop waits a tenth of a tick for more messages (upstream
+            // consensus.rs, `advance_node`). Promoting a new peer takes six such message hops.
             tokio::time::sleep(node.settings.tick / 10).await;
             batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE));
             let mut uri = batch.last().map(|(uri, _)| uri.clone()).unwrap_or_default();

@@ -94,7 +94,8 @@ async fn who_is(State(node): State<Arc<Node>>, Json(id): Json<u64>) -> Answer<St
     ))
 }
 
-/// Returns this peer's Raft commit index. If the request gives an index, first waits up to 10 s to apply it.
+/// Returns this peer's Raft commit index. If the request includes an index, first waits up to 10 s for that entry to be
+/// applied.
 async fn commit(State(node): State<Arc<Node>>, Json(at): Json<Option<u64>>) -> Answer<CommitReply> {
     if let Some(at) = at {
         let mut applied = node.applied.subscribe();

@@ -52,7 +52,7 @@ fn replay(log: &[Entry], held: BTreeMap<String, Collection>, state: &Persistent)
     model
 }
 
-/// Re-initialises as the only voter. Log indices continue; committed but unapplied entries are discarded.
+/// Reinitializes the peer as the only voter. Log indices are not reset; committed but unapplied entries are discarded.
 fn alone(
     settings: &Settings,
     disk: &mut Disk,
@@ -105,8 +105,8 @@ fn join_anew(
     Ok(())
 }
 
-/// After a re-initialisation, proposes the collections that this peer held before, and declares its replicas Active
-/// even if they had missed writes.
+/// After `--reinit`, proposes the collections that this peer held before, and declares its replicas Active even if they
+/// had missed writes.
 pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
     let me = node.id;
     for (name, collection) in held {
@@ -156,8 +156,8 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
 }
 
 impl Model {
-    /// Replaces the whole state, as from a Raft snapshot. Local points are kept only if the same collection still lists
-    /// this peer's replica. A listed replica that is missing locally is reported as Dead (upstream
+    /// Replaces the whole state, as loading a Raft snapshot would. Local points are kept only if the same collection
+    /// still lists this peer's replica. A listed replica that is missing locally is reported as Dead (upstream
     /// toc/collection_container.rs:137-292, replica_set/mod.rs:836-933).
     pub(super) fn restore(&mut self, new: &Self, me: u64) -> Vec<Effect> {
         let mut effects = Vec::new();

@@ -87,7 +87,7 @@ impl Settings {
     }
 }
 
-/// What the command line asks for.
+/// The action requested on the command line.
 #[derive(Clone, Debug)]
 pub(crate) enum Command {
     /// Print the version and exit.

@@ -14,9 +14,9 @@ pub(crate) fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
     collection.is_some_and(|collection| collection.transfers.iter().any(holds_lock))
 }
 
-/// Simulates a bug of a new peer that is replaying the Raft log. It does not know the other peers' versions yet, so
-/// dropping one replica aborts the transfers of *all* shards to or from that replica's peer (upstream
-/// `handle_replica_changes`; patch `same-layout`).
+/// Simulates a Qdrant bug that affects a new peer while it replays the Raft log. The peer does not know the other
+/// peers' versions yet, so dropping one replica aborts the transfers of *all* shards to or from that replica's peer
+/// (upstream `handle_replica_changes`; patch `same-layout`).
 pub(crate) fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
     let Op::DropReplica {
         collection: name,

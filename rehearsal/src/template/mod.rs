@@ -1,4 +1,5 @@
-//! `--template`: reads how a CloudFormation template runs its service, so that a rehearsal can run it the same way.
+//! `--template`: reads the service configuration from a CloudFormation template, so that a rehearsal can use the same
+//! configuration.
 //!
 //! The container's environment is used unchanged, and unset variables keep the product's defaults instead of the
 //! shortened timeouts of other rehearsals. Only references to stack resources are replaced (see [`PLACES`]).
@@ -104,7 +105,7 @@ impl Template {
         Ok(Self {
             tasks: match service.get("DesiredCount") {
                 Some(_) => u16::try_from(number(&service, "/DesiredCount")?)?,
-                // CloudFormation's default.
+                // CloudFormation's default desired count.
                 None => 1,
             },
             environment,
@@ -125,7 +126,7 @@ impl Template {
                 maximum: percent(&service, "MaximumPercent")?,
             },
             rebalancing: string(&service, "/AvailabilityZoneRebalancing")? == "ENABLED",
-            // Failures are ignored during both the grace period and the start period.
+            // Health check failures are ignored during both the grace period and the start period.
             grace: grace.max(start),
             stop: seconds(container, "/StopTimeout")?,
             rollback: rollback(&resolver, &service)?,
@@ -133,7 +134,7 @@ impl Template {
         })
     }
 
-    /// Whether the case uses the template's deployment percentages.
+    /// Whether the test case uses the same minimum healthy percent and maximum percent as the template.
     pub(crate) fn deploys_as(&self, setup: &Setup) -> bool {
         self.percent == setup.policy.percent
     }
@@ -174,7 +175,7 @@ fn with_secrets(resolver: &Resolver, container: &Value) -> Result<Value> {
     Ok(container)
 }
 
-/// Reads the rollback triggers. The only deployment alarm that is modelled is the one on unhealthy targets.
+/// Reads the rollback triggers. Of the deployment alarms, only the unhealthy targets alarm is modeled.
 fn rollback(resolver: &Resolver, service: &Value) -> Result<Rollback> {
     let breaker = "/DeploymentConfiguration/DeploymentCircuitBreaker/ThresholdConfiguration/Value";
     let mut unready = None;

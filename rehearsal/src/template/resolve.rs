@@ -63,7 +63,7 @@ impl Resolver {
         Ok(())
     }
 
-    /// The resources whose conditions hold, unresolved.
+    /// The resources whose conditions are true, with their properties not yet resolved.
     pub(super) fn resources(&self) -> Result<BTreeMap<&str, &Value>> {
         let declared = self.template.get("Resources").and_then(Value::as_object);
         let mut existing = BTreeMap::new();

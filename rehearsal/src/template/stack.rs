@@ -12,7 +12,7 @@ use super::resolve::{Resolver, resource_of, text};
 use super::{at, list, number, string, yaml};
 
 const CLUSTER: &str = include_str!("../../../deploy/cluster.yaml");
-/// Name prefixes of the resources that stopping tasks need to write a final backup or to report its failure.
+/// Name prefixes of the resources that tasks need during shutdown, to write a final backup or to report its failure.
 const NEEDED_WHILE_STOPPING: [&str; 6] = [
     "AccessPoint",
     "MountTarget",
@@ -102,7 +102,7 @@ impl Stack {
     pub(crate) fn deletion(&self) -> Result<Deletion> {
         let service = self.0.properties("Service")?;
         let network = at(&service, "/NetworkConfiguration/AwsvpcConfiguration")?;
-        // EC2 refuses to delete a security group while a task's network interface is in it.
+        // EC2 refuses to delete a security group while it is attached to a task's network interface.
         let groups: Vec<String> = list(network, "/SecurityGroups").filter_map(text).collect();
         let (mut held, mut next) = (BTreeSet::new(), groups.clone());
         while let Some(name) = next.pop() {

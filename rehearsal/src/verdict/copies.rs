@@ -8,8 +8,8 @@ use crate::observe::copies::{Collection, Holder, Look, Transfer};
 /// One task's view of one shard: the reporting task, the collection and the shard id.
 type ShardView = (usize, String, u32);
 
-/// Seconds for which the source replica of a shard move may be gone before the target is Active. A node applies the end
-/// of a move in several steps, and the intermediate states are visible.
+/// How many seconds may pass between the removal of a moved shard's source replica and the target becoming Active. A
+/// node applies the end of a move in several steps, and the intermediate states are visible.
 const APPLYING: f64 = 5.0;
 
 /// Checks successive observations of the replicas.
@@ -114,8 +114,8 @@ impl Watch {
         None
     }
 
-    /// Checks that an Active replica on a healthy task stays, unless it was moved or is surplus. A replica that turns
-    /// Dead was deactivated by Qdrant and is only counted. Overwriting or dropping an Active replica is a violation.
+    /// Checks that no Active replica on a healthy task is overwritten or dropped, unless it was moved or is surplus. A
+    /// replica that becomes Dead was deactivated by Qdrant; this is counted but is not a violation.
     fn never_fewer(&mut self, at: f64, task: usize, name: &str, now: &Collection) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (shard, copies) in &now.shards {
@@ -187,7 +187,7 @@ impl Watch {
     }
 
     /// Checks that the entrypoint runs at most one transfer per shard. Transfers to replicas that were already listed
-    /// are Qdrant's own recoveries and are ignored. An overlap must show in two consecutive observations, because the
+    /// are Qdrant's own recoveries and are ignored. An overlap must appear in two consecutive observations, because the
     /// collections are not read atomically.
     fn one_of_a_shard(
         &mut self,
@@ -367,7 +367,7 @@ mod tests {
         let slow = [before.clone(), moving.clone(), after.clone()];
         assert_eq!(judge(&slow, &[]), [""; 0]);
         assert_eq!(judge(&[before, after.clone()], &[]), [""; 0]);
-        // The source is gone, and the target may take only `APPLYING` seconds to become Active.
+        // The source replica is gone, so the target must become Active within `APPLYING` seconds.
         let mut early = look(&[(1, A), (3, "Recovery")], &[]);
         let mut late = early.clone();
         (early.at, late.at) = (1.0, 7.0);

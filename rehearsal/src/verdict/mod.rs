@@ -68,7 +68,7 @@ pub(crate) struct Allowed {
     pub events: Vec<&'static str>,
     /// Critical alarms that may be raised even if `events` does not allow the `alarm` event in general.
     pub alarms: Vec<AlarmName>,
-    /// Seconds for which a resumed task may still report itself as a member of a generation that has ended.
+    /// How many seconds a resumed task may keep reporting that it is a member of a generation that has ended.
     pub overlap: f64,
 }
 

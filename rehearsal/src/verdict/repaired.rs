@@ -148,7 +148,8 @@ pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(
     over_tasks(&zones, &all).context("all collections")
 }
 
-/// Checks that a shard's replica counts per zone differ by at most one, unless the smaller zone has no free task.
+/// Checks that a shard's replica counts per zone differ by at most one, unless every task in the zone with fewer
+/// replicas already has one.
 fn over_zones<'a>(
     zones: &BTreeMap<&str, BTreeSet<u64>>,
     holders: impl Iterator<Item = &'a u64>,

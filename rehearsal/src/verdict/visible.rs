@@ -1,4 +1,4 @@
-//! Checks that a fault shows in the metrics of some task within 30 seconds.
+//! Checks that at least one task's metrics reflect a fault within 30 seconds.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::world::World;
 const WITHIN: f64 = 30.0;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Metrics that are zero or absent on a healthy cluster, each with the scenarios or cases whose first fault raises it.
+/// Metrics that are zero or absent on a healthy cluster. Each lists the scenarios or cases whose first fault must raise
+/// it above zero.
 const FAULT_METRICS: &[(&str, &[&str])] = &[
     (
         "entrypoint_nodes_silent",

@@ -105,7 +105,7 @@ pub(crate) fn left_over(world: &World) -> Result<Vec<PathBuf>> {
     Ok(left)
 }
 
-/// Hidden files among the backups: partial files that have not been renamed yet.
+/// The hidden files in the backup directories, which are partial files that have not been renamed yet.
 ///
 /// # Errors
 /// When the store cannot be read.

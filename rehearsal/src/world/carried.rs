@@ -16,7 +16,8 @@ use crate::observe::ask;
 use crate::verdict::Failure;
 use crate::{lock, timing};
 
-/// How long a snapshot transfer to an older Qdrant is tolerated, since Qdrant may start one by itself.
+/// How long a snapshot transfer to an older Qdrant version may run. A short one is tolerated because Qdrant may start
+/// it automatically.
 const MOMENT: Duration = Duration::from_secs(5);
 
 /// Identifies a shard transfer by its shard id, source peer and target peer.
@@ -32,7 +33,7 @@ struct Seen {
     files: BTreeMap<Route, Instant>,
     /// The duration of the longest snapshot transfer to an older Qdrant.
     longest: Duration,
-    /// Transfers to an older Qdrant that streamed records.
+    /// Transfers to an older Qdrant version that used the `stream_records` method.
     streamed: BTreeSet<Route>,
 }
 

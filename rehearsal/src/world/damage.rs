@@ -10,7 +10,7 @@ use planner::records::backup::{PartOutcome, PartRecord};
 
 use super::backups::Backup;
 
-/// What is done to the first file of a backup.
+/// The kind of damage to apply to the first file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Damage {
     /// Flips one bit in the middle of the file.
@@ -60,7 +60,7 @@ impl Backup {
     /// Damages the backup's first file.
     ///
     /// # Errors
-    /// When the backup lacks the files needed, or they cannot be written.
+    /// When the required files are missing from the backup or cannot be written.
     pub(crate) fn damage(&self, how: Damage) -> Result<()> {
         let manifest = self
             .manifest

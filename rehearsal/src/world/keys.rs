@@ -1,4 +1,4 @@
-//! Steps for collections with custom sharding, whose shards are created per shard key.
+//! Scenario steps for collections with custom sharding, whose shards are created per shard key.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -48,8 +48,8 @@ impl World {
         copies: Option<usize>,
     ) -> Result<(), Failure> {
         let rest = Rest::new().context("build the HTTP client")?;
-        // While a dead peer is listed, Qdrant may place a replica on it. The key is then created but the request times
-        // out (408), or it is not created because the peer was removed in the meantime (400).
+        // While a dead peer is still a member, Qdrant may place a replica on it. Then either the key is created but the
+        // request times out (408), or the peer is removed in the meantime and the key is not created (400).
         let (limit, name) = (Instant::now() + timing::REST, target.to_string());
         loop {
             let answer = rest.create_key(through, target, shards, copies).await;

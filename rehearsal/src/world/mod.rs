@@ -72,7 +72,7 @@ pub(crate) struct Plan {
     pub fault_filter: Option<String>,
     /// Runs `chaos` for this long instead of for a number of faults.
     pub lasting: Option<Duration>,
-    /// Write requests a second, if the command overrides the scenario's rate.
+    /// Write requests per second, if the command overrides the scenario's rate.
     pub rate: Option<u32>,
     /// Environment variables for every task, overriding the scenario's.
     pub env: Vec<(String, String)>,
@@ -108,7 +108,7 @@ pub(crate) struct World {
     pub fault_filter: Option<String>,
     /// Runs `chaos` for this long instead of for a number of faults.
     pub lasting: Option<Duration>,
-    /// Write requests a second, if the command overrides the scenario's rate.
+    /// Write requests per second, if the command overrides the scenario's rate.
     pub rate: Option<u32>,
     /// The seed of all random choices.
     pub seed: u64,
@@ -213,7 +213,8 @@ impl World {
         );
         env.extend(plan.env.iter().cloned());
         if setup.released {
-            // A released entrypoint refuses to start with an unknown variable, so pass only the names that it knows.
+            // Released versions of the entrypoint refuse to start with an unknown variable, so pass only the names that
+            // they support.
             env.remove("ENTRYPOINT_CANARY");
             for (old, new) in entrypoint::config::OLD_NAMES {
                 let value = env.remove(*new);
@@ -330,7 +331,7 @@ impl World {
         usual * self.template.as_ref().map_or(1, |_| PATIENCE)
     }
 
-    /// The stack of `--template`, or else the default one.
+    /// The stack from `--template`, or the default stack if none was given.
     ///
     /// # Errors
     /// When `deploy/cluster.yaml` is invalid.
@@ -509,7 +510,7 @@ impl World {
             })
     }
 
-    /// The current leader, or else any running task.
+    /// The current leader, or any running task if there is no leader.
     ///
     /// # Errors
     /// No task is running.
@@ -530,7 +531,7 @@ impl World {
     /// Kills every process and waits until they are gone.
     pub(crate) async fn end(&self) {
         self.repairing.over();
-        // A process with a thread blocked in the store cannot exit until the store responds.
+        // A process that is blocked on store I/O cannot exit until the store responds.
         self.efs.set(crate::efs::Fault::None);
         self.ecs.end().await;
     }

@@ -91,8 +91,8 @@ impl World {
         }
     }
 
-    /// Checks for a while that no container health check fails and no task exits, whatever Qdrant does. A failure would
-    /// make ECS replace the task, and its data would be lost.
+    /// Checks for a while that no container health check fails and no task exits, regardless of Qdrant's state. A
+    /// failure would make ECS replace the task, and its data would be lost.
     ///
     /// # Errors
     /// When a task is unhealthy or was replaced.

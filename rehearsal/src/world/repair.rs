@@ -44,18 +44,18 @@ pub(crate) struct Repaired {
 pub(crate) struct RepairFigures {
     #[serde(rename = "healed")]
     pub repaired: Vec<Repaired>,
-    /// What writers and readers saw, by collection.
+    /// The write and read statistics of each collection.
     pub points: BTreeMap<String, Tally>,
     /// Results by kind of fault, in cases that choose faults at random.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tried: BTreeMap<String, Tried>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rollouts: Vec<Rollout>,
-    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
+    /// The number of replicas on live tasks that Qdrant itself deactivated, as reported by any node.
     pub deactivated: usize,
 }
 
-/// The additional state that repair scenarios keep in the world.
+/// The additional state that repair scenarios keep in the simulated environment.
 pub(crate) struct Repairing {
     watcher: Option<Watcher>,
     wanted: Mutex<BTreeMap<String, Wanted>>,
@@ -105,7 +105,7 @@ impl Repairing {
         lock(&self.wanted).insert(name.into(), wanted);
     }
 
-    /// Excludes a collection from waits for repair, because its shards are being created and deleted.
+    /// Ignores a collection when waiting for repair, because its shards are being created and deleted.
     pub(crate) fn forget(&self, name: &str) {
         lock(&self.wanted).remove(name);
     }
@@ -248,7 +248,7 @@ impl World {
     /// Waits until a sample of the replica placement satisfies a condition.
     ///
     /// # Errors
-    /// When `bound` expires, with the name of the wait and the condition's last error.
+    /// When `bound` expires. The error describes the condition and its last failure.
     pub(crate) async fn until_copies(
         &self,
         what: &str,
@@ -288,11 +288,11 @@ impl World {
         }
     }
 
-    /// Waits until every shard has all its replicas on live tasks. An absent task may remain a voter, because it is not
-    /// removed while it still writes heartbeats to the store.
+    /// Waits until every shard has all its replicas on live tasks. An unreachable task may remain a voter, because it
+    /// is not removed while it still writes heartbeats to the store.
     ///
     /// # Errors
-    /// When `bound` expires, with the unmet condition.
+    /// When `bound` expires. The error names the unmet condition.
     pub(crate) async fn copied_elsewhere(
         &self,
         fault: &str,
@@ -314,7 +314,7 @@ impl World {
     /// zones, and this state is stable. `since` is the time of the fault.
     ///
     /// # Errors
-    /// When the timeout expires, with the unmet condition.
+    /// When the timeout expires. The error names the unmet condition.
     pub(crate) async fn repaired(
         &self,
         fault: &str,
@@ -381,7 +381,8 @@ impl World {
     }
 }
 
-/// Whether every peer in the most up-to-date Raft view is a running task, even one that is still joining.
+/// Whether every peer in the most up-to-date Raft view belongs to a running task. Tasks that are still joining count as
+/// running.
 fn only_living(look: &Look) -> bool {
     let raft = look.newest().and_then(|view| view.raft.as_ref());
     let runs = |uri: &String| {

@@ -58,7 +58,7 @@ impl World {
     /// Waits until ECS reports a steady state and the cluster is fully repaired.
     ///
     /// # Errors
-    /// When the timeout expires, with the unmet condition.
+    /// When the timeout expires. The error names the unmet condition.
     pub(crate) async fn rolled(&self, begun: Begun, members: usize) -> Result<(), Failure> {
         let Begun {
             what,
@@ -110,7 +110,7 @@ impl World {
     /// Waits until all currently running tasks have exited, and returns how long that took.
     ///
     /// # Errors
-    /// When `bound` expires, with the tasks that are still running.
+    /// When `bound` expires. The error lists the tasks that are still running.
     pub(crate) async fn all_end(&self, bound: Duration) -> Result<f64, Failure> {
         let since = self.timeline.now();
         self.until("all tasks have exited", bound, |_| {

@@ -13,13 +13,13 @@ pub(crate) struct Tried {
     pub faults: usize,
     /// Writes acknowledged during the faults and their repair.
     pub acknowledged: u64,
-    /// Acknowledged points that are missing from some replica.
+    /// The number of acknowledged points that are missing from at least one replica.
     pub lost: usize,
-    /// Points of which some replica has an outdated version.
+    /// The number of points that are outdated on at least one replica.
     pub stale: usize,
-    /// Deleted points that some replica still has.
+    /// The number of deleted points that still exist on at least one replica.
     pub resurrected: usize,
-    /// Points of which some replica has a version that was never written.
+    /// The number of points for which at least one replica has a version that was never written.
     pub foreign: usize,
     /// The longest time from the end of a fault until everything was repaired, in seconds.
     pub healed_s: f64,

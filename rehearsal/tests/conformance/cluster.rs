@@ -88,10 +88,11 @@ impl Node {
         self.until_view("becomes leader", 20, wanted).await
     }
 
-    /// Wait until this node has applied and persisted every entry that is committed now. It commits an entry
-    /// that changes nothing, so it needs a quorum.
+    /// Wait until this node has applied and persisted every entry committed so far. This commits a no-op entry, so it
+    /// needs a quorum.
     pub async fn catch_up(&self) {
-        // Use a unique value: Qdrant merges a proposal with an identical pending one, which an election may have lost.
+        // Use a unique key: Qdrant merges a proposal with an identical pending one, which may have been lost during an
+        // election.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         until("a commit", s(60), async || {
             let n = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -117,7 +118,7 @@ impl Node {
         assert_eq!(answer.result(), json!(true));
     }
 
-    /// Remove a peer by force.
+    /// Force-remove a peer.
     pub async fn force_out(&self, peer: u64) {
         let answer = self
             .delete(&format!("/cluster/peer/{peer}?force=true"))

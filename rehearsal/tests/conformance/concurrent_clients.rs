@@ -1,5 +1,5 @@
-//! What the patches `ordered-writes`, `same-layout`, `unlocked-transfers` and `hidden-canary` guarantee to
-//! clients that work at the same time. Each test is skipped without its patch.
+//! Tests the guarantees that the patches `ordered-writes`, `same-layout`, `unlocked-transfers` and `hidden-canary` give
+//! to concurrent clients. Each test is skipped without its patch.
 
 use std::time::Duration;
 
@@ -124,7 +124,7 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(write.await);
 }
 
-/// An isolated node deactivates no replica. Freezing the other two nodes simulates the partition.
+/// An isolated node does not deactivate any replica. Freezing the other two nodes simulates the partition.
 async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -147,8 +147,8 @@ async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     }
 }
 
-/// A node in a minority deactivates no replica, even if a second replica confirmed the write, as it might just before a
-/// partition.
+/// A node in a minority partition does not deactivate any replica, even if a second replica confirmed the write, which
+/// can happen just before the partition.
 async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;

@@ -56,7 +56,7 @@ async fn killed_leader_is_replaced(lab: Lab) {
     leader_first(&mut nodes).await;
     let old = nodes[0].view().await;
     let start = Instant::now();
-    // A commit resets both followers' election timers, so neither timer began before `start`.
+    // A commit resets both followers' election timers, which ensures that both timers start after `start`.
     for follower in &nodes[1..] {
         follower.catch_up().await;
     }
@@ -108,7 +108,8 @@ async fn a_peer_removed_while_down_disrupts_elections(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
     let gone = nodes[2].view().await.id;
-    // Killed, not paused: a paused process would later read the messages queued in its sockets.
+    // Kill the node instead of pausing it, because a paused process would later read the messages queued in its
+    // sockets.
     nodes[2].kill();
     assert_eq!(
         nodes[0]

@@ -1,4 +1,4 @@
-//! What the patch `durable-writes` guarantees after `kill -9`. Each test is skipped without that patch.
+//! Tests the guarantees of the `durable-writes` patch after `kill -9`. Each test is skipped without that patch.
 
 use anyhow::Context;
 use serde_json::{Value, json};

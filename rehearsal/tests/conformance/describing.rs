@@ -200,7 +200,7 @@ async fn a_key_gets_the_indexes(lab: Lab) {
     assert_eq!(client.shard_keys("c").await.unwrap(), Some(Vec::new()));
     let schema = json!("keyword");
     let made = client.create_index("c", "a", &schema, true, 10).await;
-    // There is no shard yet that could complete the operation.
+    // The collection has no shards yet, so the operation is acknowledged but not completed.
     assert_eq!(made.unwrap().status, UpdateStatus::Acknowledged);
     let shown = json!({"a": {"data_type": "keyword", "points": 0}});
     node.until_indexes(shown.clone()).await;
@@ -224,7 +224,7 @@ async fn a_key_gets_the_indexes(lab: Lab) {
     assert_eq!(client.shard_keys("plain").await.unwrap(), None);
 }
 
-/// Old and new replicas report an index with its parameters and point count, also after a restart.
+/// Existing and new replicas report an index with its parameters and point count, even after a restart.
 async fn an_index_outlives_restarts_and_moves(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].create(1, 2, 10).await;
@@ -438,7 +438,7 @@ async fn refused_aliases(lab: Lab) {
     assert_eq!(of["aliases"], json!([]));
 }
 
-/// Aliases survive restarts, reach peers that join later, and are deleted with their collection.
+/// Aliases survive restarts, are replicated to peers that join later, and are deleted with their collection.
 async fn aliases_are_deleted_with_their_collection(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].filled("c", 3).await;

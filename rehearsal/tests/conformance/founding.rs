@@ -2,7 +2,7 @@
 
 use crate::subject::{Lab, assert_took, s};
 
-/// The first peer is leader immediately with two committed entries, and reports addresses with a trailing slash.
+/// The first peer immediately becomes leader with two committed entries, and reports addresses with a trailing slash.
 async fn first_peer_leads_itself(lab: Lab) {
     let node = lab.node(1).start();
     let view = node.leads_itself().await;
@@ -29,7 +29,7 @@ async fn first_peer_needs_its_uri(lab: Lab) {
     assert_eq!(node.exit(s(10)).await.code(), Some(101));
 }
 
-/// A peer whose bootstrap address is its own becomes the first peer.
+/// A peer that is given its own address as the bootstrap address starts a new cluster.
 async fn bootstrap_with_own_uri_starts_a_cluster(lab: Lab) {
     let node = lab.node(1).join(&lab.uri(1)).start();
     node.leads_itself().await;

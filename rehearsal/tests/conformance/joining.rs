@@ -129,7 +129,7 @@ async fn join_after_the_first_peer_was_removed(lab: Lab) {
     nodes[0].kill();
     let elected = |v: &crate::cluster::View| v.leader.is_some_and(|l| l != 0 && l != first);
     nodes[1].until_view("a new leader", 20, elected).await;
-    // A new leader drops a change of membership until it has applied its whole log.
+    // A new leader drops membership changes until it has applied its whole log.
     nodes[1].catch_up().await;
     assert_eq!(
         nodes[1]
@@ -152,8 +152,8 @@ async fn join_after_the_first_peer_was_removed(lab: Lab) {
     assert!(!view.peers.contains_key(&first), "{view:?}");
 }
 
-/// A peer id that returns with an empty disk is admitted but never catches up, because the leader assumes that it still
-/// has its old log. The cluster effectively loses a voter.
+/// A peer that rejoins with the same id and an empty disk is admitted but never catches up, because the leader assumes
+/// that the peer still has its old log. The cluster effectively loses a voter.
 async fn reused_id_with_an_empty_disk_never_catches_up(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     let third = lab

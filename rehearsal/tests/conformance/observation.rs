@@ -1,4 +1,4 @@
-//! What Qdrant's status endpoints report, and what they do not prove.
+//! Tests what Qdrant's status endpoints report, and where those reports can mislead.
 
 use std::time::Instant;
 

@@ -75,8 +75,8 @@ async fn equal_replicas_have_equal_recovery_points(lab: Lab) {
     }
 }
 
-/// Missed writes show in the recovery point only until the same writer writes again; after that only the points differ.
-/// Replacing the incomplete replica by a transfer from a complete one restores all points.
+/// A replica's recovery point reveals missed writes only until the same peer writes again; after that, only the stored
+/// points differ. Replacing the incomplete replica with a transfer from a complete one restores all points.
 async fn an_incomplete_replica_is_replaced(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;

@@ -66,8 +66,8 @@ fn joining(lab: &Lab, n: u8, through: u8) -> Spec {
     lab.node(n).arg("--reinit").join(&lab.uri(through))
 }
 
-/// A survivor re-initialised alone becomes leader with its id, cluster metadata and points. Its commit index continues,
-/// and the cluster accepts changes again.
+/// A survivor that is reinitialized alone becomes leader and keeps its id, cluster metadata and points. Its commit
+/// index is not reset, and the cluster accepts changes again.
 async fn a_survivor_alone_keeps_all(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
@@ -124,8 +124,8 @@ async fn the_second_survivor_keeps_its_points(lab: Lab) {
     }
 }
 
-/// Replicas on lost peers stay listed although the peers are not. They cannot be dropped, but force-removing the
-/// unlisted peer removes exactly its replicas.
+/// Replicas on lost peers stay listed even though those peers are no longer members. The replicas cannot be dropped
+/// individually, but force-removing a lost peer removes exactly that peer's replicas.
 async fn replicas_on_lost_peers_stay_listed(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
@@ -147,8 +147,8 @@ async fn replicas_on_lost_peers_stay_listed(lab: Lab) {
     until_count(&node, 20).await;
 }
 
-/// Removing the peer with the only replica, lost or not, leaves a shard that cannot be read, written or replicated. The
-/// entrypoint must never do this.
+/// Removing the peer that holds a shard's only replica, whether or not that peer is lost, leaves a shard that cannot be
+/// read, written or replicated. The entrypoint must never do this.
 async fn the_peer_with_the_last_replica_is_removed_silently(lab: Lab) {
     let views = wreck(&lab, 4, 1).await;
     let node = alone(lab.node(3)).start();
@@ -168,7 +168,7 @@ async fn the_peer_with_the_last_replica_is_removed_silently(lab: Lab) {
     assert_eq!(answer.status, 400, "{answer:?}");
 }
 
-/// An empty peer can join the re-initialised cluster, receive its state and take a replica.
+/// An empty peer can join the reinitialized cluster, receive its state and host a replica.
 async fn a_new_peer_joins_the_reinitialised_cluster(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
@@ -203,7 +203,7 @@ async fn a_stale_replica_is_declared_active(lab: Lab) {
     let first = alone(lab.node(1)).start();
     first.leads_itself().await;
     assert_eq!(first.replicas().await.unwrap()[&(0, id)], "Dead");
-    // Disable the node's automatic recovery of Dead replicas, which would race with the behaviour under test.
+    // Disable the node's automatic recovery of Dead replicas, which would race with the behavior under test.
     let third = joining(&lab, 3, 1).without_recovery().start();
     third.is_voter_among(2).await;
     third.until_replica(0, id, "Active", 60).await;
@@ -217,7 +217,8 @@ async fn a_stale_replica_is_declared_active(lab: Lab) {
     .await;
 }
 
-/// After a quorum loss, the first re-initialised peer's Dead replica stays Dead until a peer with an Active one joins.
+/// After a quorum loss, a Dead replica on the first reinitialized peer stays Dead until a peer with an Active replica
+/// joins.
 async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -227,7 +228,7 @@ async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     nodes[0].write(10..20).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
     nodes[1].kill();
-    // The third node learns from the first that its replica is Dead, and must not recover the replica from there.
+    // The third node must learn from the first node that its own replica is Dead, without recovering that replica.
     let third = lab.node(3).without_recovery().start();
     third.catch_up().await;
     assert_eq!(third.replicas().await.unwrap()[&(0, id)], "Dead");
@@ -242,8 +243,9 @@ async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     until_local(&third, 20).await;
 }
 
-/// A peer may join with `--reinit` only once. A second such join needs a quorum that includes the peer itself. In a
-/// larger cluster it would return with a known id and an empty log, and never catch up. Without the flag it rejoins.
+/// A peer may join with `--reinit` only once. A second attempt needs a quorum that includes the peer itself; in a
+/// larger cluster, the peer would rejoin with a known id and an empty log, and never catch up. Restarting without the
+/// flag works.
 async fn a_second_reinit_join_fails(lab: Lab) {
     wreck(&lab, 1, 4).await;
     let first = alone(lab.node(3)).start();

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::subject::{Lab, until};
 
-/// A peer with replicas is not removed without force; an unknown id is "removed" with 200.
+/// Removing a peer that has replicas requires `force`. Removing an unknown peer id returns 200.
 async fn removal_is_rejected_only_for_peers_with_replicas(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 2, 10).await;
@@ -25,8 +25,9 @@ async fn removal_is_rejected_only_for_peers_with_replicas(lab: Lab) {
     assert_eq!(nodes[0].view().await.peers.len(), 2);
 }
 
-/// A removed live peer keeps running. If it learns of its removal, its consensus stops. If the leader forgets it first,
-/// it campaigns forever (both seen on v1.19.0, the second under load). Either way it commits nothing more.
+/// A live peer keeps running after it is removed. If it learns of its removal, its consensus stops. If the leader stops
+/// contacting it before then, it starts elections forever (both seen on v1.19.0, the second under load). Either way it
+/// commits nothing more.
 async fn removed_live_peer_stops_or_campaigns(lab: Lab) {
     let nodes = lab.cluster(3).await;
     let id = nodes[2].view().await.id;
@@ -128,7 +129,7 @@ async fn leader_removes_itself(lab: Lab) {
     }
 }
 
-/// A live peer that is removed by force deletes its points.
+/// A live peer deletes its points when it is force-removed.
 async fn removed_live_peer_deletes_its_points(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;

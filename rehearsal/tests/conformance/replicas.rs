@@ -148,7 +148,7 @@ async fn missing_replicas_are_never_added(lab: Lab) {
     .await;
 }
 
-/// A new collection's replicas are placed on a dead peer like on any other peer.
+/// Qdrant places a new collection's replicas on dead peers as well as live ones.
 async fn placement_counts_the_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let dead = nodes[2].view().await.id;
@@ -205,7 +205,8 @@ async fn recovery_uses_a_reachable_source(lab: Lab) {
         ids.push(node.view().await.id);
     }
     let at = |id: u64| ids.iter().position(|known| *known == id).unwrap();
-    // Take down the lowest and the highest peer in turn, so that no fixed order passes by luck.
+    // Take down the peers with the lowest and the highest id in turn, so that the test cannot pass by luck if Qdrant
+    // picks the source in a fixed order.
     for (gone, late) in [(holders[0], holders[2]), (holders[2], holders[0])] {
         let (gone, late) = (at(gone), at(late));
         nodes[late].kill();
@@ -230,8 +231,8 @@ async fn recovery_uses_a_reachable_source(lab: Lab) {
 }
 
 /// Without a quorum, a write that misses a replica is not acknowledged and its outcome is unknown. The first write that
-/// a process coordinates for a shard is lost (replicas reject its clock tick 0, and the retry is never reached); a
-/// later one is applied.
+/// a process coordinates for a shard is lost, because replicas reject its clock tick 0 and it is never retried. Later
+/// writes are applied.
 async fn unconfirmed_first_write_is_lost(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -252,8 +253,8 @@ async fn unconfirmed_later_write_is_kept(lab: Lab) {
     assert_eq!(nodes[0].count().await.unwrap(), 10);
 }
 
-/// A write that reaches fewer replicas than the write consistency factor fails and deactivates none, so writes keep
-/// failing until the factor is lowered.
+/// A write that reaches fewer replicas than the write consistency factor fails without deactivating any replica, so
+/// writes keep failing until the factor is lowered.
 async fn too_few_replicas_refuse_a_write(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -283,12 +284,12 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
     needs(&nodes[0], 2).await;
     nodes[0].write(20..30).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
-    // A Dead replica receives no writes, so it cannot make one fail.
+    // A Dead replica receives no writes, so it cannot cause a write to fail.
     needs(&nodes[0], 3).await;
     nodes[0].write(30..40).await;
 }
 
-/// Replication settings that a create request omits come from the configuration of the node that receives it.
+/// If a create request omits replication settings, the receiving node uses the defaults from its own configuration.
 async fn defaults_of_collections(lab: Lab) {
     let node = lab
         .node(1)

@@ -50,7 +50,8 @@ async fn lone_restart_keeps_points(lab: Lab) {
     .await;
 }
 
-/// A single peer that restarts with a new address has no peer to announce it to, and exits.
+/// A single-node cluster that restarts with a new address exits, because there is no other peer to notify of the
+/// change.
 async fn lone_restart_under_a_new_address_ends(lab: Lab) {
     let mut node = lab.founder().await;
     node.kill();
@@ -67,7 +68,8 @@ async fn lone_restart_under_a_new_address_ends(lab: Lab) {
     );
 }
 
-/// Recovery from quorum loss: one survivor is re-initialised alone, and the next joins it with its old id.
+/// Recovery from quorum loss: one survivor is reinitialized alone, and a second survivor joins it using its old peer
+/// id.
 async fn reinit_one_survivor_then_the_other(lab: Lab) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 4, 10).await;

@@ -209,8 +209,8 @@ async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     }
 }
 
-/// A shard key's replicas follow `placement`, limited to the number of peers in it. Without its own replication factor,
-/// a key takes the collection's current factor and keeps it.
+/// A shard key's replicas are placed only on the peers in `placement`, which also limits their number. A key without
+/// its own replication factor inherits the collection's current factor and keeps it.
 async fn replicas_of_a_key(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create_custom(1).await;

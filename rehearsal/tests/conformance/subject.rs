@@ -123,7 +123,7 @@ impl Lab {
         let mut nodes = vec![self.founder().await];
         for at in 2..=n {
             let node = self.node(at).join(&self.uri(1)).start_joined().await;
-            // Wait for the promotion to voter, because Raft drops any join that arrives during it.
+            // Wait until the node is promoted to voter, because Raft drops any join that arrives during a promotion.
             node.is_voter_among(at as usize).await;
             nodes.push(node);
         }
@@ -213,7 +213,7 @@ impl Spec {
         .unwrap();
     }
 
-    /// Start the process; its output goes to `log` beside its storage.
+    /// Start the process. Its output goes to the file `log` next to its storage directory.
     pub fn start(&self) -> Node {
         fs::create_dir_all(&self.dir).unwrap();
         let log = File::options()
@@ -478,7 +478,7 @@ pub async fn until<T>(
     }
 }
 
-/// Assert that `check` keeps succeeding for the whole of `time`.
+/// Assert that `check` keeps succeeding for the duration `time`.
 pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> Result<()>) {
     let end = Instant::now() + time;
     while Instant::now() < end {

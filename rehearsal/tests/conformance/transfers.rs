@@ -57,7 +57,7 @@ async fn move_takes_the_source_away(lab: Lab) {
         .await
         .result();
     nodes[1].until_replica(0, to, "Active", 30).await;
-    // The target is shown as Active a moment before the source has gone.
+    // The target replica is reported as Active shortly before the source replica is removed.
     until("one replica", s(10), async || {
         match nodes[1].replicas().await? {
             after if after.len() == 1 && after.contains_key(&(0, to)) => Ok(()),
@@ -126,7 +126,7 @@ async fn dead_address_delays_a_transfer(lab: Lab) {
     for node in &nodes {
         ids.push(node.view().await.id);
     }
-    // Kill a node that is not the transfer's source or target, nor the first node, which receives the requests.
+    // Kill a node other than the transfer's source, its target, and the first node, which receives the requests.
     let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
     let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
     nodes[dead].kill();
@@ -202,7 +202,7 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
         })
         .await;
     }
-    // A dead peer that is still a cluster member keeps the source waiting for ten seconds after the last point.
+    // A dead peer that is still a cluster member makes the source wait for ten seconds after sending the last point.
     nodes[4].kill();
     let (source, target) = (&nodes[1], &nodes[2]);
     let ask = async |what: &str| {
@@ -216,8 +216,8 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
         points => bail!("{points} points"),
     };
     until("all points have arrived", s(60), has_all).await;
-    // Freeze the source at the end of its ten-second wait, briefly enough that it keeps its leader. A busy machine may
-    // miss that window; the move has then finished and both requests are rejected.
+    // Freeze the source at the end of its ten-second wait, but too briefly for it to start an election. On a busy
+    // machine the test may miss that window; in that case the move has finished and both requests are rejected.
     holds("they stay", s(9), has_all).await;
     source.pause();
     let answers = [ask("abort_transfer").await, ask("move_shard").await];

@@ -167,7 +167,7 @@ fn four_packs_are_written_and_four_ranges_are_read_at_once() {
     let tree = write_chunks(&ours, &content, MIB / 4);
     assert_eq!(files.pack_writes.calls().most, 4);
     assert!(read(&ours, tree).unwrap() == content);
-    // There are 192 chunks in six packs. Each pack is slightly larger than two range reads, so it takes three.
+    // There are 192 chunks in six packs. Each pack is slightly too large for two range reads, so it needs three.
     let reads = files.data_reads.calls();
     assert_eq!((reads.total, reads.most), (18, 4));
 
@@ -330,8 +330,8 @@ fn overlapping_prunes_leave_every_pack_in_the_index() {
     let (dir, content) = (dir.path(), numbers(0..26_000));
     let tree = write_chunks(&open(dir), &content, 8);
     prune(&open(dir), 1);
-    // The first prune marks all packs and stalls. The second prune needs the packs, so the old index file looks
-    // correct to it, although the first prune later removes that file.
+    // The first prune marks all packs and stalls. The second prune finds that the packs are needed, so the old index
+    // file appears to be correct, although the first prune later removes that file.
     let old = stalled_prune(dir, 25);
     keep(&open(dir), "a", tree);
     prune(&open(dir), 26);

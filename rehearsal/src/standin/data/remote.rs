@@ -20,7 +20,7 @@ pub(crate) struct UpsertRequest {
     pub shard_id: u32,
     /// Points as the client sent them.
     pub points: Vec<Value>,
-    /// True for the points of a transfer, which must not overwrite existing, newer points.
+    /// True for points sent by a shard transfer, which must not overwrite newer points on the target.
     pub copy: bool,
     /// The clock tick of each writing peer. The replica advances its own clocks to these when it applies the write.
     #[serde(default)]

@@ -24,7 +24,7 @@ const VERSIONS: &[u8] =
 /// Builds the shard snapshot (a tar archive) of a replica with these points.
 ///
 /// # Errors
-/// An error of the tar writer; none is expected when it writes to memory.
+/// When the tar writer fails, which is not expected because it writes to memory.
 pub(crate) fn archive(points: &[Value], replica: &Value, partial: bool) -> io::Result<Vec<u8>> {
     let mut text = String::new();
     for point in points {

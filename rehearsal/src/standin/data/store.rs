@@ -67,7 +67,7 @@ impl Shards {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Loads a replica from its file, dropping a last line truncated by a kill.
+    /// Loads a replica from its file, discarding the last line if the process was killed while writing it.
     pub(crate) fn open(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         let path = Disk::shard_path(&self.root, collection, shard_id);
         fs::create_dir_all(&path)?;

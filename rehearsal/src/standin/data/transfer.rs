@@ -60,7 +60,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
         return std::future::pending().await;
     }
     tokio::time::sleep(node.settings.transfer).await;
-    // Read the clocks first: the points read afterwards include every write that they cover.
+    // Read the replica's clocks before its points, so that the points include every write that the clocks cover.
     let clocks = node.shards.clocks(name, shard_id)?;
     let mut from: Option<PointId> = None;
     loop {
@@ -71,7 +71,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
             select,
         };
         let mut points = node.shards.read(&what)?.points;
-        // The extra point is the offset of the next batch.
+        // One point more than a batch was read; its id is the offset of the next batch.
         let next = (points.len() > BATCH).then(|| points.pop()).flatten();
         from = next.as_ref().map(store::id_of).transpose()?;
         let batch = UpsertRequest {

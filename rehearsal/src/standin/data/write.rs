@@ -89,9 +89,11 @@ pub(crate) async fn everywhere(node: &Arc<Node>, name: &str, wait: bool) -> Resu
     Ok(!shards.is_empty())
 }
 
-/// The first write that this process coordinates for a shard carries clock tick 0. Every replica rejects it so that the
-/// clock catches up, and the write is retried (upstream replica_set/update.rs). An unreachable replica already fails
-/// the first attempt: if it cannot be marked Dead, there is no retry and nothing is written.
+/// Writes points to one shard.
+///
+/// The first write that this process coordinates for a shard carries clock tick 0. Every replica rejects it, so that
+/// the writer's clock catches up, and the write is retried (upstream replica_set/update.rs). If a replica is
+/// unreachable on that first attempt and cannot be marked Dead, there is no retry and nothing is written.
 async fn write_shard(
     node: &Arc<Node>,
     name: &str,
@@ -220,8 +222,7 @@ async fn send_once(
         };
         return Err(why.unwrap_or_else(none));
     }
-    // A replica that failed is deactivated only if the write as a whole is accepted (upstream
-    // replica_set/update.rs:541-659).
+    // A failed replica is deactivated only if the overall write succeeds (upstream replica_set/update.rs:541-659).
     let reached = results.iter().filter(|(_, _, result)| result.is_ok());
     if reached.count() < least
         && let Some(why) = results

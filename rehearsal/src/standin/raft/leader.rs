@@ -1,12 +1,12 @@
-//! The leader's half of the Raft rules: proposals, replication, commitment, promotion.
+//! The Raft leader's logic: handling proposals, replicating and committing entries, and promoting learners.
 
 use super::message::{Body, ConfChange, Entry, Payload};
 use super::{MAX_ENTRIES, Progress, Raft, Role};
 
 impl Raft {
-    /// Appends a proposal, or forwards it to the leader. Without a leader it is dropped, and a configuration change
-    /// becomes an empty entry while another is unapplied. The proposer is not notified in either case (raft-rs
-    /// raft.rs:2103-2130).
+    /// Appends a proposal, or forwards it to the leader. The proposal is dropped if there is no leader, and a
+    /// configuration change is replaced with an empty entry if another one is still pending. The proposer is not
+    /// notified in either case (raft-rs raft.rs:2103-2130).
     pub(crate) fn propose(&mut self, payload: Payload) {
         if self.role != Role::Leader {
             if self.leader != 0 {
@@ -103,8 +103,8 @@ impl Raft {
             .copied()
             .collect();
         self.progress.retain(|id, _| members.contains(id));
-        // A member that is added again keeps its recorded progress, so a peer id that returns with an empty disk never
-        // catches up (raft-rs tracker/progress.rs:166-176).
+        // The leader keeps its recorded progress for a member that is added again, so a peer that rejoins with the same
+        // id and an empty disk never catches up (raft-rs tracker/progress.rs:166-176).
         for id in &members {
             self.progress.entry(*id).or_insert(Progress::probing(last));
         }
@@ -134,7 +134,7 @@ impl Raft {
             }
             return;
         }
-        // A peer to which appends were paused may have missed the latest commit index.
+        // If replication to this peer was paused, it may have missed the latest commit index.
         let was_paused = progress.is_paused();
         if !progress.accepted(index) {
             return;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::standin::model::Op;
 
-/// A change of the Raft configuration; only one may be unapplied at a time.
+/// A Raft configuration change. Only one may be pending at a time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ConfChange {
     /// A peer joins as a learner. Applied to a voter, this demotes it, as in raft-rs.

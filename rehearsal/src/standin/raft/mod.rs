@@ -1,9 +1,9 @@
-//! The Raft rules, without I/O and without a clock: time is `tick()`, the network is `out`.
+//! The Raft state machine, without I/O or a clock: `tick()` advances time, and outgoing messages are queued in `out`.
 //!
-//! It follows what Qdrant configures in raft-rs: no check-quorum and no pre-vote (so an isolated
-//! leader keeps its role and an expelled peer disturbs elections), elections after a random 20 to
-//! 40 ticks, a heartbeat every 2 ticks, simple configuration changes of which only one may be
-//! unapplied; any further one silently becomes an empty entry. The log is never compacted.
+//! It matches Qdrant's raft-rs configuration. Check-quorum and pre-vote are off, so an isolated leader keeps its role
+//! and a removed peer can disrupt elections. The election timeout is a random 20 to 40 ticks, and the heartbeat
+//! interval is 2 ticks. Only one simple configuration change may be pending; any further change is silently replaced
+//! with an empty entry. The log is never compacted.
 
 mod leader;
 pub(crate) mod message;
@@ -62,7 +62,7 @@ pub(crate) struct Raft {
     heartbeat_elapsed: u64,
     out: Vec<(u64, Message)>,
     unsaved: Option<u64>,
-    /// The panic message, set in cases where raft-rs would panic: on a message that contradicts the committed log.
+    /// The panic message, set when raft-rs would panic because a message contradicts the committed log.
     pub panic: Option<String>,
 }
 
@@ -189,7 +189,7 @@ impl Raft {
             return;
         }
         let of_leader = matches!(body, Body::Append { .. } | Body::Heartbeat { .. });
-        // Two leaders in one term belong to different clusters; raft-rs does not handle this case.
+        // Another leader in the same term must belong to a different cluster; raft-rs does not handle this case.
         if of_leader && term == self.term && self.role == Role::Leader {
             return;
         }

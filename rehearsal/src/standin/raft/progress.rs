@@ -64,7 +64,8 @@ impl Progress {
         true
     }
 
-    /// Records that the peer lacks the entry at `index` and has none after `hint`. Returns false for a stale reply.
+    /// Records that the peer is missing the entry at `index` and has no entries after `hint`. Returns false for a stale
+    /// reply.
     pub(super) fn rejected(&mut self, index: u64, hint: u64) -> bool {
         self.next = match self.flow {
             Flow::Replicate if index > self.matched => self.matched + 1,

@@ -1,8 +1,8 @@
-//! Shard snapshots: streaming one, and recovering a replica from a snapshot URL.
+//! Shard snapshots: streaming a snapshot, and recovering a replica from a snapshot URL.
 //!
-//! As upstream, the stream returns 200 before it is known to be complete, a request for a non-local shard is rejected,
-//! recovery by URL on a peer without a replica adds one, and the response is sent before consensus has applied the new
-//! replica states (common/snapshots.rs, shard_holder/mod.rs).
+//! As in Qdrant, the stream returns 200 before it is known to be complete, and a request for a non-local shard is
+//! rejected. Recovery by URL on a peer without a replica creates one, and responds before consensus has applied the new
+//! replica states (upstream common/snapshots.rs, shard_holder/mod.rs).
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) struct Recover {
     api_key: Option<String>,
 }
 
-/// Which data takes precedence after a recovery: the snapshot's, or that of the other Active replicas.
+/// Whether the snapshot or the other Active replicas take precedence after a snapshot recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {

@@ -34,7 +34,7 @@ pub(super) async fn equal(world: &World, shared: &Shared) -> Result<(), Failure>
     }
 }
 
-/// The differences between any replica and the acknowledged writes that persist after [`CATCH_UP`].
+/// Compares every replica with the acknowledged writes, and returns the differences that remain after [`CATCH_UP`].
 ///
 /// # Errors
 /// When a replica stays unreadable for that long.
@@ -126,7 +126,7 @@ fn judge(ledger: &Ledger, shards: &Shards) -> Difference {
             difference.wrong.extend(wrong.map(|wrong| (*id, wrong)));
         }
     }
-    // Points that no replica has cannot be attributed to a shard.
+    // A point that is missing from every replica cannot be attributed to a shard.
     let nowhere = ledger.compare(&everywhere);
     difference.of = nowhere.of;
     for (id, wrong) in nowhere.wrong {

@@ -69,8 +69,8 @@ impl Ledger {
         Write { id, version }
     }
 
-    /// Records an acknowledgement. `at_once` means that the first attempt succeeded. Otherwise an unanswered attempt
-    /// may still be applied later, so the point must not be overwritten.
+    /// Records that a write was acknowledged. `at_once` means that the first attempt succeeded. Otherwise an unanswered
+    /// attempt may still be applied later, so the point must not be overwritten.
     pub(crate) fn acknowledge(&mut self, write: Write, at_once: bool) {
         self.acknowledged.insert(write.id, write.version);
         let next = Write {
@@ -80,7 +80,8 @@ impl Ledger {
         match (at_once, self.turnover && next.deletes()) {
             (false, _) => {}
             (true, false) => self.settled.push_back(write.id),
-            // The point's next write is a delete. Put it at the front, so that it does not wait behind all overwrites.
+            // The point's next write is a delete. Put the point at the front of the queue, so that it does not wait
+            // behind all the overwrites.
             (true, true) => self.settled.push_front(write.id),
         }
     }

@@ -55,7 +55,7 @@ pub(crate) const TURNOVER: Load = Load {
     ..LIGHT
 };
 
-/// A workload that writes five hundred points a second.
+/// A workload that writes 500 points per second.
 pub(crate) const HEAVY: Load = Load {
     first: 2_000,
     rate: 100,
@@ -80,7 +80,7 @@ pub(crate) struct Tally {
     pub repeated: u64,
     /// The longest time without any acknowledged write, in seconds.
     pub longest_silence_s: f64,
-    /// Reads at consistency 1 through tasks without an injected fault.
+    /// The number of reads at consistency 1, sent through tasks that have no injected fault.
     pub reads: u64,
     /// Reads that got no response or an error.
     pub failed_reads: u64,
@@ -316,11 +316,11 @@ impl Points {
     }
 
     /// Writes directly to these tasks for a fixed time, as fast as possible and regardless of their health.
-    /// Acknowledged writes must survive and are never overwritten; the others are retried on other tasks. Returns the
-    /// acknowledged writes with their times.
+    /// Acknowledged writes must survive and are never overwritten; unacknowledged writes are retried on other tasks.
+    /// Returns the acknowledged writes with their times.
     ///
     /// # Errors
-    /// When no other task acknowledges a retried write either.
+    /// When a retried write is not acknowledged by any other task.
     pub(crate) async fn directly(
         &self,
         tasks: &[Arc<Task>],

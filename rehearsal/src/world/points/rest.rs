@@ -28,7 +28,7 @@ pub(crate) enum RestError {
     /// An error response, with its status and body.
     #[error("{0}: {1}")]
     Refused(u16, String),
-    /// The response lacks an expected field.
+    /// An expected field is missing from the response.
     #[error("invalid response: {0}")]
     Strange(String),
 }

@@ -1,4 +1,4 @@
-//! The writer and reader loops, and their choice of the task for each request.
+//! The writer and reader loops, and how they select a task for each request.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -185,13 +185,13 @@ fn chain(error: RestError) -> anyhow::Error {
     error.into()
 }
 
-/// Whether a load balancer would route to the task. After a pause, the task must first have been running for a while.
+/// Whether a load balancer would route to the task. A resumed task must first run for a while.
 fn usable(task: &Task) -> bool {
     let awake = task.awake_for().is_none_or(|time| time >= timing::PROVEN);
     task.running() && !task.paused() && awake
 }
 
-/// Writes until cancelled, and finishes the write in progress.
+/// Writes until canceled, and finishes the write in progress.
 pub(super) async fn writer(shared: Arc<Shared>, stop: CancellationToken, load: Load) {
     // Divide the total request rate evenly among the writers.
     let mut tick = tokio::time::interval(Duration::from_secs(1) / load.rate * load.writers);
