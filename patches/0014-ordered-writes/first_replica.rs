@@ -1,4 +1,5 @@
-//! The first replica of a shard orders its writes: it locks their points and replicates them in its term.
+//! The first replica of a shard orders the shard's writes: it locks the points of each write, and replicates the write
+//! under its current term (a period in which one process orders the writes).
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::write_order::{self, ShardOrder};
 /// Marks the errors of a first replica, so that the sender does not mistake them for a failure to reach it.
 const INCOMPLETE: &str = "The write was not completed on all replicas";
 
-/// How long after a new term starts an interrupted write may still have reached only some of the replicas.
+/// The period after the start of a term during which an interrupted write may still be missing from some replicas.
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state and outcome of one attempt to replicate a write.
@@ -51,8 +52,8 @@ tokio::task_local! {
     static ATTEMPT: Attempt;
 }
 
-/// Returns the local replica's error from an earlier attempt, which this attempt reports instead of writing to it
-/// again. Like any replica, the local one is deactivated only if enough others accept the write.
+/// Returns the local replica's error from an earlier attempt. This attempt reports that error instead of writing to the
+/// local replica again. Like any replica, it is deactivated only if enough others accept the write.
 pub(super) fn local_failure() -> Option<CollectionError> {
     ATTEMPT.try_with(|attempt| attempt.local_failure.clone()).ok()?
 }
@@ -117,7 +118,7 @@ impl ShardReplicaSet {
     /// deactivated only if they are not the majority and no interrupted write can explain the difference.
     ///
     /// # Errors
-    /// The point is missing.
+    /// Returns the missing-point error if the attempt must fail.
     pub(super) fn check_missing_points(
         &self,
         successes: &[(PeerId, UpdateResult)],
@@ -139,7 +140,7 @@ impl ShardReplicaSet {
     /// deactivated. Other replicas may have responded just before the partition began.
     ///
     /// # Errors
-    /// The failure of another replica. The write is retried.
+    /// Returns the unreachable replica's error, so that the write is retried.
     pub(super) async fn check_own_isolation(
         &self,
         successes: &[(PeerId, UpdateResult)],
@@ -160,8 +161,8 @@ impl ShardReplicaSet {
         Ok(())
     }
 
-    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that
-    /// the forwarding node had applied.
+    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the last Raft index
+    /// that the forwarding node had applied.
     ///
     /// # Errors
     /// A retryable error (see [`holders::refused_until`]) if this is no longer the shard's first replica. Any other
@@ -203,7 +204,8 @@ impl ShardReplicaSet {
         loop {
             self.decided().await?;
             let term = self.own_term(order).await?;
-            // Another first replica may have completed this write since it was forwarded.
+            // If the first replica has changed since this write was forwarded, another node may already have completed
+            // the write.
             let last_change = holders::complete_since(collection, shard).max(order.terms.foreign_entry());
             if forwarded_at.is_some_and(|applied| applied < last_change) {
                 return Err(holders::refusal(last_change, collection, shard));
@@ -229,7 +231,8 @@ impl ShardReplicaSet {
             };
             was_sent |= sent;
             if disputed {
-                // Release the locks, because the retry of the interrupted write needs them.
+                // Release the point locks while waiting, because the interrupted write that made the replicas disagree
+                // needs them for its retry.
                 drop((locked, unsettled.take()));
                 sleep(backoff(retries)).await;
                 retries += 1;
@@ -257,8 +260,8 @@ impl ShardReplicaSet {
         }
     }
 
-    /// Returns this process's term for ordering writes, starting one if necessary. Fails unless it holds the first
-    /// replica.
+    /// Returns this process's term for ordering writes, starting one if necessary. Fails unless this node holds the
+    /// first replica.
     async fn own_term(&self, order: &ShardOrder) -> CollectionResult<Term> {
         let (collection, shard) = (&self.collection_id, self.shard_id);
         let is_first = || self.first_replica() == Some(self.this_peer_id());
@@ -268,7 +271,7 @@ impl ShardReplicaSet {
             }
             order.terms.end(term);
         }
-        // All terms with the same Raft index must belong to one peer, so read the replica list while no entry is being
+        // Only one peer may start terms at a given Raft index, so read the replica list while no Raft entry is being
         // applied.
         let give_up_at = Instant::now() + RETRY_FOR;
         loop {

@@ -119,8 +119,8 @@ impl ShardReplicaSet {
         }
     }
 
-    /// Returns a clone of the peer's remote shard, because holding the lock would block Raft from changing the
-    /// replicas.
+    /// Returns a clone of the peer's remote shard, because holding the lock on `remotes` would block Raft from changing
+    /// the replica set.
     async fn remote(&self, peer: PeerId) -> Option<RemoteShard> {
         self.remotes.read().await.iter().find(|remote| remote.peer_id == peer).cloned()
     }

@@ -17,7 +17,7 @@ use crate::shards::shard::PeerId;
 /// The health check timeout for a peer that has not failed.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The health check timeout for a peer that has just failed. It adds to the duration of every failover.
+/// The health check timeout for a peer that has just failed. Every failover is delayed by up to this long.
 const LAST_CHECK: Duration = Duration::from_millis(200);
 
 impl ShardReplicaSet {
@@ -35,7 +35,7 @@ impl ShardReplicaSet {
         checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed
     }
 
-    /// Whether this node cannot reach a majority of the peers. Raft could not commit its failure reports then.
+    /// Whether this node cannot reach a majority of the peers, in which case Raft cannot commit its failure reports.
     pub(super) async fn is_cut_off(&self) -> bool {
         let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
         let majority = peers.len() / 2 + 1;

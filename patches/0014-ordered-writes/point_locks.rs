@@ -38,7 +38,7 @@ impl PointLocks {
     ///
     /// # Cancel safety
     ///
-    /// Not cancel safe: later writes wait only for this one, so cancelling it would let them overtake earlier writes.
+    /// Not cancel safe: later writes wait only for this one, so canceling it would let them overtake earlier writes.
     pub async fn lock(&self, ids: Option<Vec<PointIdType>>) -> Locked<'_> {
         let Some(ids) = ids else {
             return Locked::Shard {

@@ -1,7 +1,8 @@
-//! Keeps a write of an earlier term from reaching a replica after a write of a later one.
+//! Prevents a write from an earlier term from reaching a replica after a write from a later term. A term is a period in
+//! which one process orders a shard's writes.
 //!
-//! Point locks order the writes of one term. A request that outlives its lock, because the first replica has changed or
-//! has stopped waiting for it, belongs to an earlier term.
+//! Point locks order the writes within a term. A request that outlives its lock, because the first replica has changed
+//! or has stopped waiting for it, belongs to an earlier term.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -37,7 +38,7 @@ impl Terms {
         latest.own.then_some(latest.term)
     }
 
-    /// How long ago this process began the latest term; zero if another did.
+    /// How long ago this process started the latest term; zero if another process started it.
     pub fn age(&self) -> Duration {
         self.latest.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
     }
@@ -67,7 +68,8 @@ impl Terms {
         Ok(latest.term)
     }
 
-    /// Ends a term of this process, so that the next write fences off its requests that are still in flight.
+    /// Ends one of this process's terms. The next write starts a new term, which fences off any requests from the old
+    /// term that are still in flight.
     pub fn end(&self, term: Term) {
         let mut latest = self.latest.lock();
         if latest.term == term {
@@ -75,7 +77,7 @@ impl Terms {
         }
     }
 
-    /// Admits a write of `term`, once the admitted writes of earlier terms are in the log.
+    /// Admits a write from `term` once all admitted writes from earlier terms are in the write-ahead log.
     ///
     /// # Errors
     /// Returns the later term if `term` has been superseded.

@@ -1,4 +1,5 @@
-//! Applies a forwarded write once, however often and however late its request reaches the first replica.
+//! Deduplicates forwarded writes: each is applied once, even if its request reaches the first replica late or
+//! repeatedly.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
 
-/// The next serial number for a write. All shards share it, so that it does not restart when a collection is recreated.
+/// The next serial number for a write. All shards share the counter, so that it is not reset when a collection is
+/// recreated.
 static SERIAL: AtomicU64 = AtomicU64::new(0);
 
 /// The writes to one shard that this process has received from clients and not answered yet.
@@ -64,7 +66,7 @@ impl ForwardedWrites {
     /// Runs `write`, unless an earlier request with this ticket has succeeded.
     ///
     /// # Errors
-    /// `write` fails, or its sender no longer waits for it.
+    /// Fails if `write` fails, or if its sender is no longer waiting for it.
     pub async fn once(
         &self,
         ticket: Ticket,

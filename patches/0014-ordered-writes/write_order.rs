@@ -20,7 +20,7 @@ use crate::operations::types::CollectionResult;
 use crate::shards::CollectionId;
 use crate::shards::shard::ShardId;
 
-/// How long a write waits for the writes of an earlier term before its sender has to retry.
+/// How long a write waits for writes from an earlier term to finish. After this timeout, the sender has to retry.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
 }
 
-/// Returns the term of the current write if a first replica, on this node or on the sending node, has ordered it.
+/// Returns the term of the current write, or `None` if no first replica (local or on the sending node) has ordered it.
 pub fn term() -> Option<Term> {
     match raft_position::order().or(raft_position::sender().order)? {
         Order::Replicated(term) => Some(term),
@@ -72,7 +72,8 @@ pub async fn enter(collection: &str, shard: ShardId) -> CollectionResult<Option<
     let in_term = entered
         .unwrap_or(Err(term))
         .map_err(|later| holders::refusal(later.entry, collection, shard))?;
-    // Check the fence too: a replica that was created by a transfer does not know the terms that its source has seen.
+    // Also check that no replica was added since the term began: a replica created by a transfer does not know which
+    // terms its source has seen.
     holders::check(collection, shard, term.entry)?;
     Ok(Some(in_term))
 }

@@ -1,4 +1,4 @@
-//! Flushes all segments before a schema change after which earlier writes cannot be replayed.
+//! Flushes all segments before any schema change that would make earlier writes impossible to replay.
 
 use segment::common::operation_error::OperationResult;
 use shard::operations::{CollectionUpdateOperations, FieldIndexOperations, VectorNameOperations};

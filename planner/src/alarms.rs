@@ -269,7 +269,7 @@ pub fn steady(before: &[Raised], now: Vec<Raised>) -> Vec<Raised> {
     let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
     let mut steady = now.clone();
     for alarm in &mut steady {
-        // If several alarms share a name, the number may be all that distinguishes them: shard 1 and shard 2.
+        // If several alarms share a name, their messages may differ only in a number, such as the shard id.
         let named = is_named(alarm.name) || !alone(before, alarm.name) || !alone(&now, alarm.name);
         let same = before.iter().find(|one| one.name == alarm.name);
         if let (false, Some(same)) = (named, same)

@@ -1,4 +1,4 @@
-//! Detects a nearly full disk or memory from its usage and growth rate.
+//! Detects when a disk or memory is nearly full, based on its usage and growth rate.
 //!
 //! The caller passes in the time. The thresholds have hysteresis, so that a value near a threshold does not make the
 //! alarm flap.

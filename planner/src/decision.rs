@@ -84,8 +84,8 @@ pub enum Phase {
 pub enum Action {
     /// Do nothing in this iteration.
     Wait,
-    /// Claim a new, empty cluster: record the claim on disk (stage `Founding`) with a new token, then create the store
-    /// identity and the claim in the store.
+    /// Claim the next generation for a new, empty cluster: record the claim on disk (stage `Founding`) with a new
+    /// token, then create the store identity and the claim in the store.
     Claim {
         /// The generation number to claim.
         number: u64,
@@ -199,7 +199,7 @@ pub enum QuarantineReason {
 /// Why a disk is wiped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DiscardReason {
-    /// The claim was abandoned, so nothing here was ever served.
+    /// The claim was abandoned, so no data on this disk was ever served.
     ClaimAbandoned {
         /// The abandoned claim.
         generation: GenerationId,

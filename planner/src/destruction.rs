@@ -58,7 +58,7 @@ pub fn may_discard(
                 return refuse("the disk does not belong to this claim");
             }
             if disk.collections {
-                // No peer was admitted, but Qdrant's port was open, so a client could have written to it.
+                // No peer was admitted, but Qdrant's port was open, so a client could have written data to this disk.
                 return refuse("the disk holds collections");
             }
             let store = match store {
@@ -137,7 +137,7 @@ pub fn may_quarantine(
     }
 }
 
-/// Returns the leader that authorises this quarantine in the current observation. Returns `None` if there is none, or
+/// Returns the leader that authorizes this quarantine in the current observation. Returns `None` if there is none, or
 /// if the reason depends on generation records instead of a leader.
 pub fn member_that_permits(
     reason: &QuarantineReason,
@@ -189,7 +189,7 @@ pub struct SoleVoter {
     pub peers: BTreeSet<PeerId>,
     /// Whether the local Qdrant is a voter and the leader.
     pub leads: bool,
-    /// Whether a write committed. In isolation, that proves that the local Qdrant is the only voter.
+    /// Whether a Raft write committed. Because the node was isolated, a commit proves that it is the only voter.
     pub commits: bool,
 }
 

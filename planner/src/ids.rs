@@ -21,7 +21,7 @@ macro_rules! text_id {
 }
 
 text_id! {
-    /// One ECS task: the last part of its ARN. Never reused by ECS.
+    /// The id of an ECS task: the last part of its ARN. ECS never reuses it.
     TaskId
 }
 text_id! {
@@ -33,12 +33,12 @@ text_id! {
     StoreId
 }
 
-/// A Qdrant peer in Raft. Random 53-bit number, never reused (docs/qdrant.md).
+/// A Qdrant peer's Raft id: a random 53-bit number that is never reused (docs/qdrant.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PeerId(pub u64);
 
-// Written manually because a derived `Display` would honour a width such as `{peer:<2}`.
+// Implemented manually because a derived `Display` would honor a width such as `{peer:<2}`.
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)

@@ -47,17 +47,17 @@ pub struct Disk {
     /// At least one collection directory exists. Every peer has a directory for every collection, so even a node
     /// without shards can tell that the cluster holds data.
     pub collections: bool,
-    /// Data of an earlier generation was quarantined here.
+    /// Whether data from an earlier generation is quarantined on this disk.
     pub quarantined: bool,
     /// The peer id in the Raft state, when there is one.
     pub peer_id: Option<PeerId>,
-    /// An earlier entrypoint process on this disk had become ready.
+    /// Whether an earlier entrypoint process that used this disk became ready.
     pub served: bool,
     /// The voters in the Raft state.
     pub voters: BTreeSet<PeerId>,
     /// The last committed entry in the Raft state.
     pub commit: Option<u64>,
-    /// The term in the Raft state; 0 without one.
+    /// The term in the Raft state; 0 if there is no Raft state.
     pub term: u64,
     /// The address of this peer in the Raft state.
     pub address: Option<IpAddr>,
@@ -82,12 +82,12 @@ impl Disk {
         raft_damage: None,
     };
 
-    /// Whether this peer cannot help to form a quorum, however long the others wait for it.
+    /// Whether this peer cannot help form a quorum, no matter how long the other peers wait for it.
     pub(crate) fn cannot_vote(&self, current: IpAddr) -> bool {
         self.has_moved(current) || self.raft_damage.is_some()
     }
 
-    /// Whether the other voters know this peer under another address than `current`.
+    /// Whether the other voters know this peer by an address other than `current`.
     pub(crate) fn has_moved(&self, current: IpAddr) -> bool {
         self.voters.len() > 1 && self.address.is_some_and(|recorded| recorded != current)
     }
@@ -257,7 +257,7 @@ pub struct Qdrant {
     pub peers: BTreeSet<PeerId>,
     /// Whether Qdrant's consensus thread has exited, either on removal from the cluster or on an error.
     pub consensus_stopped: bool,
-    /// Whether Qdrant's own `/readyz` returns 200. Once it does, Qdrant never reverts it (docs/qdrant.md).
+    /// Whether Qdrant's own `/readyz` returns 200. Once it does, it keeps returning 200 (docs/qdrant.md).
     pub ready: bool,
     /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in the local Qdrant's cluster metadata.
     pub cluster_identity: Observed<Option<ClusterIdentity>>,

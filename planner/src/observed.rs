@@ -1,6 +1,6 @@
 //! A value that was observed, or the reason why it is unknown.
 
-/// The result of reading external state. `Unknown` never authorises a destructive action, and it resets every timer
+/// The result of reading external state. `Unknown` never authorizes a destructive action, and it resets every timer
 /// that measures how long a node has been unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Observed<T> {

@@ -30,7 +30,7 @@ pub const FORMAT: u32 = 1;
 /// The key of [`ClusterIdentity`] in Qdrant's cluster metadata (`/cluster/metadata/keys/…`).
 pub const CLUSTER_IDENTITY_KEY: &str = "entrypoint.generation";
 
-/// The cluster metadata key that a member writes, waiting for the commit, to test whether Raft still works.
+/// The cluster metadata key that a member writes to test whether Raft can still commit entries.
 pub const PROBE_KEY: &str = "entrypoint.probe";
 
 /// The key of [`ControllerOrders`] in Qdrant's cluster metadata.

@@ -34,8 +34,8 @@ pub fn copies_missing(lasted: Duration) -> Option<Raised> {
     (lasted >= GRACE_PERIOD).then(|| Raised::new(AlarmName::CopiesMissing, text))
 }
 
-/// Raises `backup_overdue`. `age` is the age of the latest complete backup, and `filled` is how long the cluster has
-/// had collections to back up.
+/// Raises `backup_overdue` if the latest complete backup is too old. `age` is that backup's age, and `filled` is how
+/// long the cluster has had collections to back up.
 pub fn backup_overdue(
     interval: Duration,
     filled: Duration,
@@ -47,7 +47,7 @@ pub fn backup_overdue(
         .then(|| Raised::new(AlarmName::BackupOverdue, text))
 }
 
-/// Raises `canary_fails` from the second consecutive failure. `steps` are the steps that failed in the last run.
+/// Raises `canary_fails` after two or more consecutive failures. `steps` are the steps that failed in the last run.
 pub fn canary_fails(in_a_row: u32, steps: &[&str]) -> Option<Raised> {
     (in_a_row >= 2).then(|| {
         let steps = steps.join(", ");

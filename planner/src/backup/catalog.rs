@@ -38,7 +38,7 @@ pub enum BackupState {
     Unfinished {
         /// Whether the backup is still running.
         under_way: bool,
-        /// How long this task has seen the backup unfinished, by its own clock.
+        /// How long the backup has been unfinished, as observed on this task's clock.
         age: Duration,
     },
     /// The backup's directory is empty.
@@ -93,7 +93,7 @@ impl BackedUpCollection {
 }
 
 impl BackupContents {
-    /// Summarises a manifest and its verification records. `running` is the Qdrant version that a restore would use.
+    /// Summarizes a manifest and its verification records. `running` is the Qdrant version that a restore would use.
     pub fn of(
         manifest: &BackupManifest,
         verifications: &[VerificationRecord],
@@ -201,7 +201,7 @@ fn restored(entry: &CollectionEntry, verifications: &[&VerificationRecord], runn
 }
 
 impl KnownBackup {
-    /// The contents of the backup, if it has a manifest of this cluster and no tombstone.
+    /// The contents of the backup, if it belongs to this cluster and has a manifest and no tombstone.
     pub fn contents(&self) -> Option<&BackupContents> {
         match &self.state {
             BackupState::Made(contents) if !self.tombstoned => Some(contents),

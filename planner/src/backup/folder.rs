@@ -47,7 +47,7 @@ pub struct BackupFolder {
     pub under_way: bool,
     /// Whether a restore is reading the backup.
     pub restoring: bool,
-    /// How long this task has seen the backup in its current state, by its own clock.
+    /// How long the backup has been in its current state, as observed on this task's clock.
     pub age: Duration,
 }
 

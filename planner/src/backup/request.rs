@@ -17,9 +17,9 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupScope, Requester};
 use crate::time::Utc;
 
-/// A backup request older than this is dropped, because the requester is unlikely to be waiting any more.
+/// A backup request older than this is dropped, because the requester is unlikely to be waiting anymore.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
-/// A new backup request cannot replace a pending one that is younger than this. Only one can be pending.
+/// A new backup request cannot replace a pending one that is younger than this. Only one request can be pending.
 pub const HOLDS_PLACE_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// A request for a manual backup.
@@ -33,7 +33,7 @@ pub struct BackupRequest {
     pub at: Utc,
 }
 
-/// The state from which the controller decides on a backup request.
+/// The state that the controller uses to decide how to handle a backup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestInput {
     /// The current wall-clock time.
@@ -109,8 +109,8 @@ pub enum RequestDropped {
     },
 }
 
-/// The age of a request. A request dated in the future by a wrong clock gets the absolute difference, so that it does
-/// not block new requests forever.
+/// The age of a request. If a wrong clock dated the request in the future, returns the absolute difference, so that it
+/// does not block new requests forever.
 pub fn age(at: Utc, now: Utc) -> Duration {
     now.since(at).max(at.since(now))
 }

@@ -15,7 +15,7 @@ use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
 use crate::time::{DAY, Utc};
 
-/// The maximum delay in seconds with which a scheduled backup may still start, see [`Interval::tolerance`].
+/// The maximum number of seconds that a scheduled backup may start late; see [`Interval::tolerance`].
 const MAX_DELAY_SECS: u64 = 60;
 
 /// The interval between scheduled backups: a whole number of seconds that divides a day evenly, so that every day has
@@ -81,23 +81,23 @@ impl Interval {
     }
 }
 
-/// Whether the host's clock is synchronised, according to the ECS task metadata.
+/// Whether the host's clock is synchronized, according to the ECS task metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Synchronised {
-    /// The clock is synchronised.
+    /// The clock is synchronized.
     Yes,
-    /// The clock is known not to be synchronised.
+    /// The clock is known not to be synchronized.
     No,
     /// The status is not reported. This is the case on most platforms, so it does not block backups.
     Unknown,
 }
 
-/// The state from which the schedule decides whether a backup is due.
+/// The state that determines whether a scheduled backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleInput {
     /// The current wall-clock time.
     pub now: Utc,
-    /// Whether the wall clock is synchronised.
+    /// Whether the wall clock is synchronized.
     pub synchronised: Synchronised,
     /// The scheduled and final backups in the store.
     pub taken: Observed<ScheduledBackups>,

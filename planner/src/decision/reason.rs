@@ -44,7 +44,7 @@ pub enum Reason {
         generation: GenerationId,
         /// How long all its members have been unreachable.
         silent: Duration,
-        /// What restarted the timer, or otherwise delays the decision.
+        /// The event that restarted the timer, or another reason why the decision is delayed.
         hindrance: Option<String>,
     },
     /// The local Qdrant is running but does not respond yet.
@@ -257,7 +257,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Appends which task currently holds the controller's permission, if any.
+/// Appends the task that currently holds the controller's permission, if any, to the message.
 pub(super) fn others(f: &mut fmt::Formatter<'_>, grant: Option<&Grant>) -> fmt::Result {
     match grant {
         Some(grant) => write!(f, "; currently task {} may {}", grant.task.0, grant.kind),

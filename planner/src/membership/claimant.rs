@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimOutcome, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides the next action of a task that has claimed the bootstrap of a new cluster (stage `Founding`).
+/// Decides the next action of a task that holds a claim to bootstrap a new cluster (stage `Founding`).
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -34,7 +34,8 @@ fn rules(
 ) -> Decision {
     let store = match &seen.store {
         Observed::Known(store) => store,
-        // The generation cannot be formed without the store. Waiting is safe: it serves no clients until then.
+        // The generation cannot be formed without the store. Waiting is safe, because no clients are served until it is
+        // formed.
         Observed::Unknown(why) => {
             return Decision::wait(Phase::Founding, Reason::StoreUnknown(why.clone()));
         }
@@ -118,7 +119,8 @@ fn rules(
         ),
         Err(ClaimRefusal::NotYet(reason, alarm)) => {
             let mut decision = match (ours.is_some(), &seen.child) {
-                // Start Qdrant while the preconditions are still pending: it is harmless and saves time.
+                // Start Qdrant even though the claim's preconditions are not confirmed yet: this is harmless and saves
+                // time.
                 (true, Child::Stopped) => {
                     Decision::act(Phase::Founding, Action::StartFounder, reason)
                 }
@@ -166,7 +168,7 @@ fn held_too_long(
     }
     let (limit, what) = match allowed {
         true => (settings.loss_timeout, "Qdrant did not become leader"),
-        // Allow extra time, because the timeout that declares the previous cluster lost may have restarted.
+        // Allow extra time, because the loss timer for the previous cluster may have restarted.
         false => (
             settings.loss_timeout * 2,
             "the conditions for forming the generation were not met",

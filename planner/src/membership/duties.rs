@@ -50,13 +50,15 @@ fn publish(
     let wanted = match cluster_identity {
         Some(cluster_identity) if is_before_quorum_recovery(label, cluster_identity) => true,
         Some(cluster_identity) if !cluster_identity.complete && complete => true,
-        // Clearing `restore` is not urgent. Skip it without a quorum, so that it cannot delay quorum recovery.
+        // Clearing the `restore` flag is not urgent. Skip the write if there is no quorum, so that it cannot delay
+        // quorum recovery.
         Some(cluster_identity) => {
             cluster_identity.restore && !label.restore && consensus_works(qdrant)
         }
         None => true,
     };
-    // `complete` never reverts. It is also set after a quorum recovery, so that new tasks are admitted one at a time.
+    // Once set, `complete` is never cleared. It is also set after a quorum recovery, so that new tasks are admitted one
+    // at a time.
     let was_complete = cluster_identity
         .as_ref()
         .is_some_and(|cluster_identity| cluster_identity.complete);
@@ -70,7 +72,7 @@ fn publish(
         .flatten()
 }
 
-/// Whether Raft appears to commit: there is a leader, and the last probe write did not fail.
+/// Whether Raft appears able to commit entries: there is a leader, and the last probe write did not fail.
 fn consensus_works(qdrant: &Qdrant) -> bool {
     qdrant.has_leader && qdrant.commits != Some(false)
 }
@@ -96,7 +98,7 @@ fn repair_store(
         return None;
     }
     if !consensus_works(qdrant) {
-        // Without a quorum, this member cannot vouch that its generation is still alive.
+        // Without a quorum, this member cannot confirm that its generation is still alive.
         return None;
     }
     if let Some((number, undecided)) = store.undecided()

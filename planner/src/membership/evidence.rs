@@ -1,7 +1,7 @@
 //! Interprets node reports and heartbeat records to determine which tasks are members and which hold no data.
 //!
 //! Both questions default to the safe answer. A peer is a *confirmed* member only if its Qdrant's cluster metadata
-//! holds a cluster identity. A task *yields* to a claim only if it reports itself that it holds no data; any other
+//! holds a cluster identity. A task *yields* to a claim only if its own report says that it holds no data; any other
 //! sign of life blocks the claim.
 
 use core::net::IpAddr;
@@ -26,7 +26,8 @@ pub(crate) fn yields(
         && match state {
             NodeState::Empty | NodeState::Claiming => true,
             NodeState::Joining => formed.is_some() && task_generation == formed,
-            // A wiped store has no record of any generation, so a task that cannot commit has none to match.
+            // A `Stuck` task must belong to the formed generation, unless the store was wiped and records no
+            // generation.
             NodeState::Stuck => formed.is_none() || task_generation == formed,
             NodeState::Member | NodeState::HoldsData => false,
         }
@@ -83,7 +84,7 @@ pub(crate) fn unreadable_peer(seen: &Observation) -> Option<(IpAddr, &str)> {
     })
 }
 
-/// Finds a member which reports that its generation can no longer commit.
+/// Finds a member that reports that its generation can no longer commit Raft entries.
 pub(crate) fn stuck_member(seen: &Observation) -> Option<IpAddr> {
     seen.peers.iter().find_map(|(address, probe)| match probe {
         Probe::Task { report, .. } if report.state == NodeState::Stuck => Some(*address),

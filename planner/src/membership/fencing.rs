@@ -24,7 +24,7 @@ pub(crate) fn superseded(
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.claim == formed.generation)
     };
-    // This task was waiting to rejoin `formed`, but has since claimed a quorum recovery from that generation.
+    // This task was waiting to rejoin `formed`, but has since made a quorum recovery claim to replace that generation.
     let claims_upon = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.previous == formed.generation)
@@ -59,7 +59,8 @@ pub(crate) fn superseded(
         return None;
     }
     if higher.generation.number > ours.number {
-        // A higher number alone does not prove descent (R9). Only the store can verify the generations in between.
+        // A higher generation number does not prove that it descends from this task's generation (R9). Only the store
+        // can verify the generations in between.
         return Some(match &higher.previous {
             Some(previous) if previous == ours || previous.number > ours.number => {
                 yield_to(settings, memory, seen, higher)
@@ -114,8 +115,8 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
     .into())
 }
 
-/// Stops Qdrant in favour of the newer generation. If that lists this peer as a survivor, the task rejoins with its
-/// data. Otherwise the data is quarantined, or the disk is wiped if it holds no collections.
+/// Stops Qdrant in favor of the newer generation. If that generation lists this peer as a survivor, the task rejoins
+/// with its data. Otherwise the data is quarantined, or the disk is wiped if it holds no collections.
 fn yield_to(
     settings: &Settings,
     memory: &mut TaskMemory,

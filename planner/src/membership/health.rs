@@ -17,13 +17,14 @@ use crate::settings::Settings;
 
 pub use crate::decision::Fault;
 
-/// A busy Qdrant can take this long for one Raft entry, however short the dead timeout is.
+/// The minimum stall timeout, regardless of the dead timeout. A busy Qdrant can take this long to apply one Raft entry.
 const SHORTEST_STALL: Duration = Duration::from_secs(10);
 /// The node is rebuilt (its data quarantined) after this many Raft snapshots failed to correct its replica states.
 const SNAPSHOT_REQUESTS: u8 = 3;
 /// The node is rebuilt if it still does not apply Raft entries after this many restarts, while other nodes do.
 const STALLED_RESTARTS: u32 = 2;
-/// Without healthy peers, a stall may be one entry that is slow on all nodes, so the restart is delayed by this factor.
+/// If no other peer is healthy, the restart after a stall is delayed by this factor, because one Raft entry may just be
+/// slow on all nodes.
 const STALL_FACTOR_WITHOUT_PEERS: u32 = 3;
 /// The restart delay doubles at most this many times.
 const MOST_DOUBLINGS: u32 = 5;
@@ -90,7 +91,7 @@ impl HealthMemory {
         self.process.fault
     }
 
-    /// Decides one iteration like [`crate::decide`], and takes the health of Qdrant into account.
+    /// Wraps [`crate::decide`], and also takes the health of Qdrant into account.
     pub fn decide(
         &mut self,
         settings: &Settings,
@@ -203,8 +204,8 @@ impl HealthMemory {
         }
     }
 
-    /// A new node becomes ready once its replica states match the leader's. If the states change constantly, the two
-    /// may never be sampled equal, so after the timeout only a fault keeps the node unready.
+    /// A new node becomes ready once its replica states match the leader's. If the states change constantly, the
+    /// samples may never match, so after the timeout only a fault keeps the node from becoming ready.
     fn may_become_ready(&self, early: bool, own: &Inspection, others: &[&NodeReport]) -> bool {
         let confirmed = early || !layout::differs_from_leader(own.layout.as_ref(), others);
         self.process.fault.is_none() && (confirmed || self.process.unconfirmed >= self.timeout)
@@ -217,7 +218,7 @@ impl HealthMemory {
         peers_serve: bool,
         agreement: Agreement,
     ) -> Remedy {
-        // The delay grows with each restart, so that a merely slow entry or load eventually has time to finish.
+        // The delay grows with each restart, so that a slow Raft entry or a slow startup eventually has time to finish.
         let doubled = |wait: Duration| wait * (1 << self.restarts.min(MOST_DOUBLINGS));
         let restart_after = |wait| match self.process.lasted >= doubled(wait) {
             true => Remedy::Restart,

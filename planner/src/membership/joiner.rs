@@ -79,7 +79,8 @@ fn rules(
             Decision::wait(Phase::Joining, Reason::QdrantStarting)
         }
         Child::Backoff(why) => Decision::wait(Phase::Joining, Reason::Resting(why.clone())),
-        // A Raft term shows that the peer has already joined, so it needs no `--bootstrap` (docs/qdrant.md).
+        // A nonzero Raft term on disk shows that the peer has already joined, so it does not need `--bootstrap`
+        // (docs/qdrant.md).
         Child::Stopped if seen.disk.joined => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)
         }
@@ -115,8 +116,8 @@ fn other_live_generation(
     Some(best.generation.clone())
 }
 
-/// Leaves a generation that cannot commit and has been superseded or lost. Must be checked before any rule that
-/// restarts Qdrant.
+/// Leaves a generation that cannot commit Raft entries and has been superseded or lost. Must be checked before any rule
+/// that restarts Qdrant.
 pub(crate) fn stuck_and_lost(
     settings: &Settings,
     memory: &TaskMemory,
@@ -139,8 +140,8 @@ pub(crate) fn stuck_and_lost(
     }
 }
 
-/// Wipes a disk without collections once its generation is permanently lost. The next iteration treats the task as
-/// new, and keeps the elapsed loss timeout.
+/// Wipes a disk without collections once its generation is permanently lost. The next iteration treats the task as new,
+/// but does not restart the loss timer.
 fn discard_if_lost(
     settings: &Settings,
     memory: &TaskMemory,
@@ -171,7 +172,7 @@ fn without_members(
     seen: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    // The claimant of an open claim may have died. Any task may abandon such a claim.
+    // The task that holds an open claim may have died. Any task may abandon such a claim.
     if let Observed::Known(store) = &seen.store
         && store.undecided().is_some()
     {

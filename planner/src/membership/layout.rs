@@ -35,7 +35,7 @@ pub(crate) fn compare(
         let Some(layout) = &report.details.health.layout else {
             continue;
         };
-        // Most Raft entries change no replica, so equal replica states count as agreement at any commit index.
+        // Most Raft entries do not change replica states, so equal states count as agreement at any commit index.
         let comparable = own.commit.is_some() && layout.commit == own.commit;
         if comparable || layout.digest == own.digest {
             let (count, has_leader) = votes.entry(&layout.digest).or_insert((0, false));

@@ -129,7 +129,8 @@ pub(crate) fn may_found(
                     "it lists cluster members but no formed generation: {why}"
                 ))));
             }
-            // A member that cannot commit proves that a cluster existed. Its other members may be alive elsewhere.
+            // A member that cannot commit Raft entries proves that a cluster existed, and the other members may still
+            // be alive.
             if let Some(address) = evidence::stuck_member(seen)
                 && !memory.silence.complete(settings)
             {

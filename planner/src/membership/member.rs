@@ -54,7 +54,7 @@ pub(crate) fn decide(
     decision
 }
 
-/// Lets a peer whose Qdrant cannot run report that it has stopped for a quorum recovery. Its data may still be needed,
+/// Lets a peer whose Qdrant cannot run still report that it has stopped for a quorum recovery. Its data may be needed,
 /// and the task that leads the recovery waits for that report.
 fn broken_peer_stops_for_claim(
     settings: &Settings,

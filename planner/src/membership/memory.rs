@@ -28,13 +28,13 @@ pub struct TaskMemory {
     pub silence: Silence,
     /// How long the missing peers of this task's own generation have been unreachable (R8).
     pub majority: Silence,
-    /// How long the lease of the highest claim has not been renewed.
+    /// How long the lease of the highest claim has gone without renewal.
     pub claim: ClaimWatch,
     /// The time that the last iteration added to each timer; zero if too much time passed between iterations.
     pub step: Duration,
-    /// How long Raft has not committed on this node.
+    /// How long this node has gone without a Raft commit.
     pub no_commit: Duration,
-    /// How often Qdrant's consensus thread has stopped with no stable period in between.
+    /// How many times Qdrant's consensus thread has stopped with no stable period in between.
     pub(crate) consensus_stops: u8,
     /// How long Qdrant's consensus thread has run since it last stopped or lost its leader.
     pub calm: Duration,
@@ -46,7 +46,7 @@ pub struct TaskMemory {
     pub(crate) gave_up: Option<FailedClaim>,
     /// How long this task has not been a working member.
     pub(crate) adrift: Duration,
-    /// How long a majority of the members has not listed this peer in its Raft configuration.
+    /// How long this peer has been missing from the Raft configuration of a majority of the members.
     pub unlisted: Duration,
     /// Whether other members have listed this peer in their Raft configuration before.
     pub listed: bool,
@@ -143,7 +143,7 @@ impl TaskMemory {
         self.claim.observe(settings, step, &seen.store);
         let total = SilenceEvidence::of_total_loss(settings, seen);
         self.silence.observe(settings, step, total);
-        // Time the missing peers concurrently with `no_commit`, so that the two timeouts do not add up.
+        // Run the timer for the missing peers concurrently with `no_commit`, so that the two timeouts do not add up.
         match missing_peers::is_quorum_in_doubt(settings, self.no_commit, seen) {
             true => {
                 let watched = missing_peers::silence_of_missing(settings, seen);
@@ -229,13 +229,14 @@ fn came_early(seen: &Observation) -> bool {
 
 /// The recent DNS responses.
 ///
-/// A response may be stale. One that lists this task is newer than this task's registration, so it also lists every
-/// task registered earlier. One with fewer than eight addresses is not truncated. If no response meets both conditions,
-/// the responses must instead stay stable for a while.
+/// A response may be stale. If it lists this task, it is newer than this task's registration, so it also lists every
+/// task registered earlier. If it has fewer than eight addresses, it is not truncated. If no response meets both
+/// conditions, the responses must instead stay stable for a while.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DnsMemory {
     answers: VecDeque<BTreeSet<IpAddr>>,
-    /// The recently listed addresses and their ages. This union is needed for services with more than seven tasks.
+    /// All addresses in recent DNS responses, with their ages. A single response is not enough for a service with more
+    /// than seven tasks.
     listed: BTreeMap<IpAddr, Duration>,
     /// How long lookups have succeeded without interruption and without a new address.
     stable: Duration,
@@ -249,7 +250,7 @@ impl DnsMemory {
         };
         self.listed.values_mut().for_each(|age| *age += step);
         self.listed.retain(|_, age| *age <= settings.dns_settle);
-        // The first response starts the timer at zero, like a new address.
+        // The first DNS response resets the stability timer, just as a new address does.
         let mut new = self.answers.is_empty();
         for address in answer {
             new |= self.listed.insert(*address, Duration::ZERO).is_none();
@@ -303,7 +304,7 @@ impl DnsMemory {
     }
 }
 
-/// Tracks how long the lease of the highest open claim has not been renewed.
+/// Tracks how long the lease of the highest open claim has gone without renewal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClaimWatch {
     watched: Option<(u64, Token, Option<u64>)>,

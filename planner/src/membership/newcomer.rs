@@ -128,8 +128,8 @@ pub(crate) fn member_to_join(
     Some((**via, report.uri.clone(), (*formed).clone()))
 }
 
-/// Checks that the controller permits this task to join, according to the leader or, without one, any member. No
-/// permission is needed until the cluster has reached its initial size.
+/// Checks that the controller has admitted this task. Reads the admission from the leader, or from any member if there
+/// is no leader. No admission is needed until the cluster has reached its initial size.
 fn admitted(
     settings: &Settings,
     seen: &Observation,
@@ -161,7 +161,8 @@ fn admitted(
     }
 }
 
-/// Decides whether an empty task with no member to join waits or claims the next generation, based on the store.
+/// Uses the store to decide whether an empty task that found no member to join should wait or claim the next
+/// generation.
 pub(crate) fn without_peers(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -221,8 +222,8 @@ pub(crate) fn without_peers(
     }
 }
 
-/// Raises an alarm if a probe stays inconclusive for the claim timeout. A starting or stopping task causes this
-/// briefly.
+/// Raises an alarm if a probe stays inconclusive for the claim timeout. Probes are briefly inconclusive whenever a task
+/// starts or stops.
 pub(crate) fn unreadable_for_long(
     settings: &Settings,
     memory: &TaskMemory,
@@ -241,7 +242,8 @@ fn others_first<'a>(settings: &Settings, memory: &'a TaskMemory) -> Option<&'a F
 
 /// Waits for an active claimant, and abandons the claim of one that has stopped renewing its lease (R5).
 fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &TaskId) -> Decision {
-    // Abandoning is safe whichever generation the claim follows, because an unformed claim has served no clients.
+    // Abandoning the claim is safe regardless of which generation it follows, because it was never formed and so has
+    // served no clients.
     if memory.claim.expired(settings) {
         let why = format!(
             "the claim's lease has not been renewed for {} s",

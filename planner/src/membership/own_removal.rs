@@ -28,7 +28,8 @@ pub(crate) fn stop_removed_peer(
     if memory.verdict.is_none() {
         memory.verdict = majority_does_not_list_us(settings, memory, seen, label);
     }
-    // A running Qdrant overwrites a corrupt Raft state, but a starting one fails or bootstraps its own cluster.
+    // A running Qdrant overwrites a corrupt Raft state file, but a Qdrant that starts with one fails or bootstraps its
+    // own cluster.
     if memory.verdict.is_none() && !matches!(seen.child, Child::Running(_)) {
         memory.verdict = seen.disk.raft_damage.clone().map(MustNotRun::Stopped);
     }
@@ -58,7 +59,7 @@ pub(crate) fn stop_rejoining_peer(
     }
 }
 
-/// Stops a removed peer, and starts over empty once the cluster no longer needs its data.
+/// Stops a removed peer's Qdrant. Once the cluster no longer needs its data, the task starts over as an empty node.
 fn leave_cluster(
     settings: &Settings,
     seen: &Observation,
@@ -137,7 +138,7 @@ fn majority_does_not_list_us(
         memory.unlisted = Duration::ZERO;
         return None;
     }
-    // A report can be as old as its sender's slowest iteration. A new peer gets a longer grace period, because the
+    // A node report can be as old as its sender's longest iteration. A new peer gets a longer grace period, because the
     // reports may predate its join.
     let grace_period = if memory.was_listed(seen) {
         settings.heartbeat * 2

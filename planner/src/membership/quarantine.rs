@@ -1,4 +1,4 @@
-//! Handles a disk whose data Qdrant cannot run with.
+//! Handles a disk with data that prevents Qdrant from running.
 //!
 //! Quarantine needs the controller's permission, which only one task holds at a time. This keeps a common cause, such
 //! as a broken image or too little memory, from emptying all disks.
@@ -36,7 +36,8 @@ pub(crate) fn quarantine_or_ask(
     ask_for_permission(decision, why.clone()).alarm(Alarm::CannotRun(why))
 }
 
-/// Requests permission to quarantine the data. Must be repeated: the controller revokes unrequested permissions.
+/// Requests permission to quarantine the data. The request must be repeated, because the controller revokes a
+/// permission that is no longer requested.
 fn ask_for_permission(mut decision: Decision, why: String) -> Decision {
     decision.recovery.cannot_run = Some(why);
     decision.state(NodeState::HoldsData)

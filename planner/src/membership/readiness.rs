@@ -46,15 +46,15 @@ pub(crate) fn is_ready(
     Ok(())
 }
 
-/// Keeps a task ready once it has been, unless a restore is running or its Qdrant is hung and replaceable.
+/// Keeps a task ready once it has become ready, unless a restore is running or its Qdrant is hung and replaceable.
 pub(crate) fn keep_ready(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
     decision: &mut Decision,
 ) {
-    // Readiness survives restarts and fencing as long as the disk holds data, because ECS stops a task that the load
-    // balancer reports as unhealthy, which deletes its disk.
+    // The task stays ready through restarts and fencing as long as its disk holds data. If the load balancer reported
+    // it as unhealthy, ECS would stop it and delete the disk.
     memory.ready |= seen.disk.served && !memory.anew;
     if memory.ready {
         decision.ready = match restoring(seen, &decision.action) {

@@ -172,8 +172,8 @@ pub fn create_manifest(
     })
 }
 
-/// Moves the aliases of a collection that was deleted during the backup to the collections they point to now. Returns
-/// `false` and changes nothing if one of those is incomplete in this backup, because its alias would be lost.
+/// Reassigns the aliases of a collection that was deleted during the backup to their current target collections.
+/// Returns `false` and changes nothing if a target is incomplete in this backup, because its alias would be lost.
 fn move_aliases(
     gone: &PlannedCollection,
     entries: &mut [CollectionEntry],

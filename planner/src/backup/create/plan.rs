@@ -86,9 +86,9 @@ pub struct BackupOrder {
     pub unfinished: BTreeSet<CollectionName>,
     /// Replicas that could not be read for the previous backup.
     pub failed_before: BTreeSet<(ShardRef, PeerId)>,
-    /// How long each peer has been closed to clients. Among the Active replicas, the planner prefers the one that
-    /// accepted client writes the longest: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers
-    /// serve clients, or if every Active replica is known to have every acknowledged write.
+    /// How long ago each peer stopped serving clients. Among the Active replicas, the planner prefers the one that
+    /// accepted client writes last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
+    /// clients, or if every Active replica is known to have every acknowledged write.
     pub shut: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous: PreviousSources,
@@ -254,7 +254,8 @@ fn readable<'a>(
         }
         Observed::Unknown(why) => Err(MissingReason::Unread(why.clone())),
     };
-    // Omit a description with inconsistent shard keys: readers would reject the whole record.
+    // Omit a collection description with inconsistent shard keys, because it would make the whole backup record
+    // invalid.
     let consistent = shards(description).is_some();
     (consistent.then(|| description.clone()), collection)
 }
@@ -311,9 +312,10 @@ fn assign_sources(
     chosen
 }
 
-/// Picks one shard whose backup source should change, and its new source. It is the smallest shard whose current source
-/// uploads more than twice as many shards as another peer that has a replica of it. Without this rebalancing, the first
-/// task would remain the source forever. Each move narrows the gap, so the moves converge.
+/// Picks one shard whose backup source should change, and its new source. A shard qualifies if its current source
+/// uploads more than twice as many shards as another peer with a replica of it, and the smallest such shard is picked.
+/// Without this rebalancing, the first task would remain the source forever. Each move narrows the gap, so the moves
+/// converge.
 fn shard_to_rebalance(
     order: &BackupOrder,
     view: &ClusterView,
@@ -372,8 +374,8 @@ fn task(peer: &Peer) -> Option<&TaskId> {
     peer.task.as_ref().filter(|_| stays)
 }
 
-/// Whether a planned source certainly cannot deliver its shard: the replica is missing or not Active, or its peer is
-/// dead, is stopping, or now belongs to another task. A briefly unreachable peer may still deliver.
+/// Whether a planned source definitely cannot upload its shard: the replica is missing or not Active, or its peer is
+/// dead, is stopping, or belongs to another task. A briefly unreachable peer may still complete the upload.
 pub(super) fn is_lost(view: &ClusterView, shard: &ShardRef, holder: &Holder) -> bool {
     let replica = view
         .shard(shard)

@@ -17,7 +17,7 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupPlan, PartOutcome, PartRecord, PlannedCollection};
 use crate::repair::cluster_view::ClusterView;
 
-/// A backup that has not finished within this time is aborted. By then later backups are due, and its files only use
+/// A backup that has not finished within this time is aborted. By then, later backups are due and its files only waste
 /// space.
 pub const FINISH_WITHIN: Duration = Duration::from_secs(60 * 60);
 
@@ -64,7 +64,7 @@ pub enum GiveUpReason {
         /// The ID of the newer backup.
         by: BackupId,
     },
-    /// No collection can be completed any more.
+    /// None of the backup's collections can be completed anymore.
     NothingLeft(Vec<(CollectionName, CollectionLoss)>),
 }
 
@@ -106,7 +106,8 @@ pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
 }
 
-/// Why a collection can no longer be completed in the backup, if that is certain. Uncertain cases wait for the timeout.
+/// Why a collection can no longer be completed in the backup, if that is certain. In uncertain cases, the backup
+/// continues until it times out.
 fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<CollectionLoss> {
     if !planned.missing.is_empty() {
         return Some(CollectionLoss::Planned);

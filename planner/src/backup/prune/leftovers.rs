@@ -8,7 +8,7 @@ use crate::backup::create::resume::FINISH_WITHIN;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
-/// [`settles_after`] returns this many backup intervals, but at most one hour.
+/// The number of backup intervals after which no late writes are expected. [`settles_after`] caps the time at one hour.
 const SLOTS: u32 = 4;
 
 /// The time after which no late writes to a backup are expected. A file unmodified for this long is abandoned: a hung

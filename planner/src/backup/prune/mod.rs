@@ -1,4 +1,4 @@
-//! Pruning: which backups retention keeps and why, and which data is removed with the others.
+//! Pruning: which backups are retained and why, and which data is removed along with the expired backups.
 
 pub mod leftovers;
 pub mod reasons;

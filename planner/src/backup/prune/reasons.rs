@@ -50,7 +50,7 @@ pub enum KeepReason {
     },
     /// The newest complete backup of this collection in the tier's period that starts at the given time.
     Tier(CollectionName, Tier, Utc),
-    /// The collection failed verification in this backup. The backup is retained for the same time as if it had passed.
+    /// The collection failed verification in this backup. The backup is retained as long as one that passed.
     Suspect(CollectionName, Tier, Utc),
     /// Backups are failing, and this is one of the newest good backups of the collection.
     Failing(CollectionName),
@@ -58,7 +58,7 @@ pub enum KeepReason {
     LastWhole(CollectionName),
     /// The newest backup in which this collection passed verification at this level.
     ProvenCollection(CollectionName, VerificationLevel),
-    /// The newest backup that passed verification at this level as a whole.
+    /// The newest backup in which all collections passed verification at this level.
     Proven(VerificationLevel),
     /// The newest backup that covers all collections. It holds the only current list of deleted collections.
     Ends,

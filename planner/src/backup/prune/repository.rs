@@ -64,8 +64,8 @@ pub fn next_repository_step(
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let has_no_folder = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    // The directory must be missing from two listings an hour apart. A node that is stopped daily would never see it
-    // missing for a full day, and packs that are marked for deletion are kept for two more days anyway.
+    // The backup's directory must be missing from two listings an hour apart. A full day would be too long for a node
+    // that is stopped daily, and packs that are marked for deletion are kept for two more days anyway.
     let stays_missing = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
     // Keep restic snapshots older than every backup directory: an operator may have moved their directories elsewhere.
     let has_older_folder = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);

@@ -131,12 +131,12 @@ pub fn decide_retention(
     within_budget(settings, backups, kept)
 }
 
-/// Postpones the deletion of restorable backups until every missing or corrupt restic pack (`doubted`) is `checked`. A
-/// backup that needs such a pack counts as good until it is verified again, and would displace intact backups. Returns
-/// the number of postponed deletions.
+/// Postpones the deletion of restorable backups until every missing or corrupt restic pack in `doubted` is also in
+/// `checked`. A backup that needs such a pack counts as good until it is verified again, and would displace intact
+/// backups. Returns the number of postponed deletions.
 ///
 /// Only the newest two days' worth of expired backups are held back. If verification is disabled or stuck, retention is
-/// therefore delayed but never stopped, however often the leader changes.
+/// therefore delayed but never stopped, no matter how often the leader changes.
 pub fn postpone_for_suspects(
     settings: &RetentionSettings,
     decisions: &mut BTreeMap<BackupId, RetentionDecision>,
@@ -199,7 +199,7 @@ fn ended(backups: &[KnownBackup]) -> BTreeMap<CollectionName, BackupId> {
         .collect()
 }
 
-/// Keeps the backups that one collection needs. `history` holds all finished automatic backups, newest first.
+/// Marks the backups to keep for one collection. `history` holds all finished automatic backups, newest first.
 fn keep_for_collection(
     settings: &RetentionSettings,
     history: &[(BackupId, &BackupContents)],
@@ -215,7 +215,7 @@ fn keep_for_collection(
                 .collections
                 .get(name)
                 .filter(|collection| collection.complete);
-            // Backups taken after a collection was deleted still count towards its retention periods. Otherwise its
+            // Backups taken after a collection was deleted still count toward its retention periods. Otherwise its
             // last backups would be kept forever.
             let passes = ended.is_some_and(|ended| *backup >= ended) && contents.has_complete();
             (collection.is_some() || passes).then_some((*backup, collection.copied()))
@@ -269,7 +269,7 @@ fn keep_for_collection(
 }
 
 /// Calls `found` for the newest backup in each of the tier's last `count` periods that have a backup. A backup that
-/// does not contain the collection counts towards `count`, but is not passed to `found`.
+/// does not contain the collection counts toward `count`, but is not passed to `found`.
 fn newest_of_each(
     settings: &RetentionSettings,
     tier: Tier,
@@ -320,7 +320,7 @@ fn within_budget(
         .collect();
     let mut begun = 0;
     for (why, id) in order {
-        // A backup with a tombstone is already partly deleted, and does not count towards the limit per pass.
+        // A backup with a tombstone is already partly deleted, and does not count toward the limit per pass.
         let now = why == DeleteReason::Tombstoned || begun < settings.per_round;
         begun += usize::from(why != DeleteReason::Tombstoned);
         decisions.insert(id, RetentionDecision::Delete { why, now });

@@ -119,8 +119,8 @@ pub fn choose_after_total_loss(
     }
     let contents = |id| backups.iter().find(|it| it.id == id)?.contents();
     let mut choice = choose_backup_to_restore(&backups, &WantedCollections::All, &record.given_up);
-    // Verifying first would abandon the whole backup for one corrupt collection. The repository checks each chunk when
-    // it is read anyway.
+    // Skip the upfront verification for a backup in the restic repository: one corrupt collection would disqualify the
+    // whole backup, and each chunk is checked when it is read anyway.
     choice.verify_first &= !choice
         .backup
         .and_then(contents)
@@ -267,7 +267,8 @@ pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
     })
 }
 
-/// The subset of [`unexplained_missing`] that may still be restorable, and so justifies waiting for an operator.
+/// The collections from [`unexplained_missing`] that may still be restorable. Only these justify waiting for an
+/// operator.
 fn restorable_missing(
     backups: &[KnownBackup],
     id: BackupId,

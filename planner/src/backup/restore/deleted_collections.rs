@@ -13,7 +13,7 @@ use crate::records::{CollectionProgress, RestoreProgress};
 ///
 /// A missing collection counts as deleted only within one generation, where Raft is authoritative. One that is missing
 /// from a new generation may have been lost in a disaster, and counts only if it is in `accepted`. Collections that
-/// exist again, or that no backup lists any more, are dropped from the result.
+/// exist again, or that no backup lists anymore, are dropped from the result.
 pub fn deleted(
     backups: &[KnownBackup],
     backup: BackupId,
@@ -36,8 +36,9 @@ pub fn deleted(
     deleted
 }
 
-/// The collections that count as deleted if absent, although no backup of this generation lists them: those that
-/// disaster recovery restored, and those whose loss an operator accepted in a decision that has taken effect.
+/// The collections that count as deleted when they are missing, even though no backup of this generation lists them.
+/// These are the collections that disaster recovery restored, and those whose loss an operator accepted in a decision
+/// that has taken effect.
 pub fn accepted(
     generation: &GenerationId,
     restore: Option<&RestoreProgress>,
@@ -62,7 +63,8 @@ pub fn accepted(
     accepted
 }
 
-/// The collections lost if only `kept` is restored: all others in any backup, except those recorded as deleted.
+/// The collections that would be lost if only `kept` were restored: every other collection in any backup, except those
+/// recorded as deleted.
 pub fn lost(backups: &[KnownBackup], kept: &BTreeSet<CollectionName>) -> BTreeSet<CollectionName> {
     let ended = newest_of_all(backups).map(|(_, contents)| &contents.deleted);
     let listed = backups.iter().filter_map(KnownBackup::contents);

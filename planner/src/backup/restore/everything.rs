@@ -5,7 +5,7 @@
 //! not done. A pending collection is resumed if [`super::replicas`] allows it, and otherwise deleted and restored
 //! again. Every replica of a shard loads the same file, so differing point counts mean that the restore failed.
 //!
-//! No task is ready before the end, because clients would create the collections that are missing.
+//! No task becomes ready until the restore has finished, because clients would create the missing collections.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,9 +245,9 @@ pub fn failed(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, b
     (record, true)
 }
 
-/// Records that a collection is corrupt in `backup`. Unlike [`failed`], it abandons only that collection if there are
-/// several: backups in the restic repository share chunks, so one corrupt chunk would otherwise roll every collection
-/// back to before that chunk was written.
+/// Records that a collection is corrupt in `backup`. Unlike [`failed`], this abandons only that collection if the
+/// restore has several. Backups in the restic repository share chunks, so one corrupt chunk would otherwise roll every
+/// collection back to before that chunk was written.
 pub fn collection_failed(
     record: &RestoreProgress,
     backup: BackupId,
@@ -309,7 +309,7 @@ pub fn lost(
     lost_among(view, there, made)
 }
 
-/// The collections in `made` that are missing, have another uuid now, or have a shard without a live Active replica.
+/// The collections in `made` that are missing, have a different uuid, or have a shard without a live Active replica.
 pub(super) fn lost_among<'a>(
     view: &ClusterView,
     there: &Uuids,
@@ -432,8 +432,8 @@ pub fn replicas_are_placed(
     holders_with_up_to(here(view), view, name, wanted)
 }
 
-/// The peers that hold each shard of a restored collection. It may still be under-replicated: a peer that joined during
-/// the restore only gets its replicas from a later repair.
+/// The peers that hold each shard of a restored collection. The collection may still be under-replicated: a peer that
+/// joined during the restore only gets its replicas from a later repair.
 ///
 /// # Errors
 /// The reason why the replicas cannot be compared yet.

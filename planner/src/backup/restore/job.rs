@@ -46,7 +46,7 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
             JobStep::Undo(begun.map(|(name, _)| name.clone()).collect(), why.clone())
         }
         RestoreJobState::Running => {
-            // Half-restored collections come first, so that few exist at a time.
+            // Finish partially restored collections before starting new ones, so that only a few exist at a time.
             let batch = |wanted| {
                 let pieces = job.pieces.iter().filter(|(_, piece)| piece.at == wanted);
                 let names: Vec<_> = pieces.map(|(name, _)| name.clone()).take(BATCH).collect();

@@ -10,7 +10,8 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, Tombstone};
 use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 
-/// Checks that all tasks support `restore --from`: each serves backup files to its own Qdrant, and may become leader.
+/// Checks that all tasks support `restore --from`. Every task needs to, because each serves backup files to its own
+/// Qdrant and may become the leader.
 ///
 /// # Errors
 /// Fails if `outdated` names a task that does not support it.

@@ -1,9 +1,9 @@
 //! Decides whether a half-restored collection is resumed or restored again from the start.
 //!
 //! A *load* is the recovery of one replica from its backup file. The task that holds the replica runs the load and
-//! remembers the result, so a load survives the controller that ordered it and never runs twice at a time. Loads are
-//! ordered only once a collection has its shard keys and indexes, so any reported load also proves that the collection
-//! needs nothing but data.
+//! remembers the result, so a load survives the controller that requested it and never runs twice concurrently. Loads
+//! are requested only once a collection has its shard keys and indexes, so any reported load also proves that the
+//! collection needs nothing but data.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub enum LoadState {
     Unknown(String),
 }
 
-/// The loading of a backup file into one replica.
+/// The state of one replica's recovery from a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     /// The path of the backup's file on the control port.
@@ -85,8 +85,8 @@ fn is_gone(view: &ClusterView, peer: PeerId) -> bool {
         .is_none_or(|liveness| liveness.is_dead())
 }
 
-/// Checks that no dead peer is still in Raft. A dead peer may only be frozen or partitioned. If its load ends after it
-/// returns, Qdrant makes that replica Active although it lacks all writes since the restore.
+/// Checks that no dead peer is still in Raft. A dead peer may only be frozen or partitioned. If it returns and finishes
+/// loading a backup file, Qdrant marks that replica Active even though it has missed all writes since the restore.
 ///
 /// # Errors
 /// The dead peer that repair has not removed yet.
@@ -98,7 +98,7 @@ pub fn dead_peers_are_removed(view: &ClusterView) -> Result<(), Obstacle> {
 }
 
 /// Checks that no peer can still overwrite or add a replica of a resumed collection. An earlier controller may have
-/// ordered a load on a peer that no longer holds the shard.
+/// started loading a backup file on a peer that no longer holds the shard.
 ///
 /// # Errors
 /// The peer that is dead, has not reported, or whose load has not ended.

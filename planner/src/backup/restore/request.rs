@@ -164,7 +164,8 @@ pub fn newest_backup(seen: &[KnownBackup], request: &RestoreRequest) -> Result<B
         }
         let unsettled = choice.skipped.iter().find(|(_, why)| !why.is_settled());
         return match (unsettled, &request.collection) {
-            // A single collection comes from the newest backup that has it.
+            // If only one collection is requested, use the newest backup that contains it, even if newer ones were
+            // skipped.
             (None, _) | (_, Some(_)) => Ok(backup),
             (Some((newer, why)), None) => conflict(format!(
                 "backup {newer} is newer than {backup} but cannot be restored: {why}; choose a backup with --backup"
@@ -198,8 +199,8 @@ impl ExistingCollections {
     }
 }
 
-/// Finds the collection that `name` refers to in a backup: the current target of that alias if the backup has it, or
-/// else the collection that had that name or alias when the backup was taken.
+/// Finds the collection in a backup that `name` refers to. If `name` is an alias whose current target is in the backup,
+/// that target is used. Otherwise it is the collection that had this name or alias when the backup was taken.
 pub fn meant<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,

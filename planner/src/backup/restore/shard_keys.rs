@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use crate::names::ShardId;
 use crate::records::backup::ShardKey;
 
-/// The maximum number of shards in one temporary shard key that uses up shard ids. At most two such keys exist at once.
+/// The maximum number of shards in a filler key, a temporary shard key that is created only to skip shard ids. At most
+/// two such keys exist at once.
 pub const FILLER_SHARDS: u32 = 4;
 
 /// One request to Qdrant in the sequence that recreates a collection's shard keys.
@@ -14,14 +15,14 @@ pub const FILLER_SHARDS: u32 = 4;
 pub enum KeyStep {
     /// Creates a key from the backup with this many shards.
     Create(ShardKey, u32),
-    /// Creates a temporary key that uses up the ids of this many deleted shards. One replica is enough.
+    /// Creates a temporary shard key to skip the ids of this many deleted shards. One replica is enough.
     Filler(ShardKey, u32),
     /// Deletes a temporary shard key that [`KeyStep::Filler`] created.
     Delete(ShardKey),
 }
 
-/// The steps that give each key its original shard ids. Qdrant gives a new key the ids after the highest existing one,
-/// starting at 1 (lib/collection/src/collection/sharding_keys.rs).
+/// The steps that give each shard key its original shard ids. Qdrant gives a new key the ids after the highest existing
+/// one, starting at 1 (lib/collection/src/collection/sharding_keys.rs).
 ///
 /// # Errors
 /// Returns a key whose shard ids are not consecutive, which no sequence of steps can reproduce.
@@ -44,7 +45,8 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
     let mut steps = Vec::new();
     let mut next = 1;
     for (first, count, key) in ranges {
-        // Delete each filler once a higher id is taken, so that a large gap needs no more disk than a small one.
+        // Delete each temporary shard key once a higher shard id is in use, so that skipping many ids needs no more
+        // disk space than skipping a few.
         let mut filler = None;
         while next < first {
             let (name, taken) = (unlike(&shards, next), (first - next).min(FILLER_SHARDS));

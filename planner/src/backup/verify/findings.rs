@@ -52,8 +52,8 @@ impl<'a> Findings<'a> {
         failures.map(|(record, _)| record.at)
     }
 
-    /// The earliest timestamp that a new verification record needs to override the file's current result. `failed` is
-    /// the new outcome. Returns `None` if it matches the current result.
+    /// The earliest timestamp that a new verification record must have to override the file's current result. `failed`
+    /// is the new outcome. Returns `None` if that matches the current result.
     pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
         let present = match (self.standing_failures().max(), failed) {
             (Some(failure), false) => Some(failure),

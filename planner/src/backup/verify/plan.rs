@@ -61,7 +61,8 @@ impl VerificationPace {
         interval.min(self.read_again)
     }
 
-    /// How long a task may skip a chunk that it has verified. Backups in the repository share most of their chunks.
+    /// How long a task may skip rereading a chunk that it has already verified. Backups in the repository share most of
+    /// their chunks.
     pub fn chunk_again(&self) -> Duration {
         self.read_again / 2
     }
@@ -220,7 +221,7 @@ impl VerifiableBackup {
         self.read_failures(index, shard).into_iter().max()
     }
 
-    /// The time since which this backup's data has been known to be missing or corrupt in the restic repository.
+    /// When this backup's data was first found to be missing or corrupt in the restic repository, if it still is.
     pub(super) fn corrupt_since(&self) -> Option<Utc> {
         let files = self.files.iter();
         let failures = files.flat_map(|file| self.read_failures(file.index, file.shard));
@@ -303,7 +304,7 @@ pub fn due_verification(
     let old = newest_first.iter().filter_map(|backup| {
         let at = backup.read_at()?;
         let corrupt = backup.corrupt_since();
-        // The backoff grows with the age of the failure, because each read adds a record.
+        // Reread a corrupt backup less often as the failure gets older, because each read adds a verification record.
         let again = corrupt.map_or(pace.read_again, |since| {
             (at.since(since) / 2)
                 .max(pace.tried_again)
@@ -490,7 +491,7 @@ pub struct VerificationAges {
     pub bad: BTreeSet<BackupId>,
 }
 
-/// Summarises the verification records in the store for Qdrant version `running`.
+/// Summarizes the verification records in the store for Qdrant version `running`.
 pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> VerificationAges {
     let mut ages = VerificationAges::default();
     for backup in backups.iter().filter(|backup| !backup.files.is_empty()) {

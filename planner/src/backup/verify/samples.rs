@@ -165,7 +165,7 @@ pub fn judge(
     let deviations =
         samples.map_or_else(Vec::new, |(samples, restored)| compare(samples, restored));
     let absent = |deviation: &&Deviation| matches!(deviation, Deviation::Absent(_));
-    // Another Qdrant version may serialise points differently, so only a missing point is conclusive there.
+    // Another Qdrant version may serialize points differently, so across versions only a missing point is conclusive.
     let first = match same_version {
         true => deviations.first(),
         false => deviations.iter().find(absent),

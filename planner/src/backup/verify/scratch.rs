@@ -30,7 +30,7 @@ pub struct ObservedFolder {
     pub empty: bool,
 }
 
-/// Why a supposed scratch directory must not be removed.
+/// Why a directory at the scratch path must not be removed.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum NotScratch {
     /// The path or its parent is a symlink or a file.

@@ -27,7 +27,7 @@ type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
 #[derive(Debug, Default)]
 pub struct Suspects {
     doubted: BTreeSet<String>,
-    /// The packs that were already listed as missing or corrupt in this leader's first listing, and still are.
+    /// The packs that have been listed as missing or corrupt ever since this leader first read the list.
     inherited: Option<BTreeSet<String>>,
     /// Each backup's verification records from before it was flagged for rereading; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
@@ -75,7 +75,8 @@ impl Suspects {
         in_repository.filter(is_unread).map(|b| b.backup).collect()
     }
 
-    /// Returns all missing or corrupt packs once every backup that may need them has been reread, and none before that.
+    /// Returns all missing or corrupt packs once every backup that may need them has been reread. Until then, returns
+    /// an empty set.
     pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
         match self.unread(backups).is_empty() {
             true => self.doubted.clone(),
@@ -83,7 +84,7 @@ impl Suspects {
         }
     }
 
-    /// The alarm text while data of any backup is, or may be, missing or corrupt in the repository.
+    /// The alarm text if any backup's data is, or may be, missing or corrupt in the repository.
     pub fn alarm(&self, backups: &[VerifiableBackup]) -> Option<&'static str> {
         if backups.iter().any(|b| b.corrupt_since().is_some()) {
             return Some(CORRUPT);

@@ -14,10 +14,11 @@ use crate::names::{CollectionName, ShardId};
 use crate::records::backup::{VerificationLevel, VerificationRecord};
 use crate::time::{DAY, Utc};
 
-/// The minimum time after a shard's last successful test restore, or its first backup, before it is overdue.
+/// The minimum time after a shard's last successful test restore, or its first backup, before the next test restore is
+/// overdue.
 const OVERDUE: Duration = Duration::from_secs(DAY);
-/// How long a shard must be too large for every task before the alarm fires. A new task reports no capacity until it
-/// has measured it, and transfers and optimizations use disk space temporarily.
+/// How long a shard must be too large for any task to test-restore before the alarm fires. A new task reports no
+/// capacity until it has measured it, and transfers and optimizations use disk space temporarily.
 const OVERSIZED: Duration = Duration::from_secs(3600);
 /// A shard's test restore is overdue after this many attempts without a result, or intervals without a success.
 const MISSED: u32 = 3;
@@ -101,8 +102,8 @@ impl TestRestores {
     }
 
     /// The alarm text for shards with no successful test restore for a day. The records alone would raise the alarm
-    /// after every long shutdown, so this leader must also have seen the shard be too large for every task, fail
-    /// repeatedly, or miss several intervals.
+    /// after every long shutdown, so this leader must also have observed that the shard is too large for every task,
+    /// fails repeatedly, or has missed several intervals.
     pub fn alarm(
         &self,
         pace: &VerificationPace,

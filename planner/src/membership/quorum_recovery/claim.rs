@@ -99,7 +99,7 @@ fn rules(
         Ok(()) => advance_claim(settings, seen, mark),
         Err(ClaimHindered::Never(why)) => return abandon_claim(memory, seen, mark, why.into()),
         // A missing peer may have returned. Qdrant must not accept writes with a reset Raft state while the old
-        // majority might too.
+        // majority may also be accepting writes.
         Err(ClaimHindered::NotYet(why)) => {
             let reason = Reason::ClaimOvertaken(why.into());
             match mark.begun && matches!(seen.child, Child::Running(_)) {
@@ -136,8 +136,9 @@ fn advance_claim(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> D
     }
 }
 
-/// Times out a claim that cannot be formed, as in `claimant`. The limit is twice the loss timeout, in case that timer
-/// restarts, because a peer that has reset its Raft state cannot return to its old generation.
+/// Times out a claim that cannot be formed, as `claimant` does. The limit is twice the loss timeout, which allows the
+/// loss timer to restart. It is generous because a peer that has reset its Raft state cannot return to its old
+/// generation.
 fn held_too_long(
     settings: &Settings,
     memory: &mut TaskMemory,

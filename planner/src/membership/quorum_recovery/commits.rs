@@ -1,8 +1,8 @@
-//! Determines whether Raft still commits. When in doubt a probe write decides, because a node's Raft role proves
-//! nothing (docs/qdrant.md).
+//! Determines whether Raft can still commit entries. If that is in doubt, a probe write tests it, because a node's Raft
+//! role proves nothing (docs/qdrant.md).
 //!
 //! A member that cannot commit and has no collections counts as empty. This happens if the first node dies just after
-//! the second became a voter. Every peer has a directory for every collection, so such a disk has nothing to lose.
+//! the second became a voter. Every peer has a directory for every collection, so such a disk has no data to lose.
 
 use core::time::Duration;
 
@@ -59,8 +59,8 @@ fn answering(settings: &Settings, seen: &Observation, label: &DataLabel) -> usiz
     usize::from(!seen.disk.cannot_vote(settings.address)) + others.count()
 }
 
-/// Whether nothing has committed for the loss timeout and this disk has no collections. Only a commit clears this
-/// state; restarting Qdrant does not.
+/// Whether no Raft entry has been committed for the loss timeout and this disk has no collections. Only a commit clears
+/// this state; restarting Qdrant does not.
 pub(crate) fn is_stuck(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
     !seen.disk.collections && memory.no_commit >= settings.loss_timeout
 }

@@ -79,7 +79,7 @@ pub(crate) fn why_we_cannot_claim(
     SurvivorView::of(settings, seen).err().map(String::from)
 }
 
-/// Returns the action that claims the next generation for the survivors, or what blocks it.
+/// Returns the action that claims the next generation for the survivors, or the reason why the claim is blocked.
 pub(crate) fn may_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -275,7 +275,7 @@ fn decided_store<'a>(
 }
 
 /// Checks that no reachable survivor is shutting down, and that each reports a quorum loss or a stopped Qdrant. A
-/// survivor that is waiting to rejoin has nothing that could commit.
+/// survivor that is waiting to rejoin is exempt, because it cannot commit Raft entries.
 fn no_survivor_commits(
     view: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
@@ -293,8 +293,9 @@ fn no_survivor_commits(
     Ok(())
 }
 
-/// Checks that this task may lead the recovery: either no surviving peer outranks it, or those that do have reported
-/// for a full loss timeout that they cannot. If one becomes unreachable, that timer and the loss timer both restart.
+/// Checks that this task may lead the recovery: either no survivor outranks it, or all that do have reported for a full
+/// loss timeout that they cannot lead it. If one of them becomes unreachable, that timer and the loss timer both
+/// restart.
 fn most_advanced(
     settings: &Settings,
     memory: &TaskMemory,

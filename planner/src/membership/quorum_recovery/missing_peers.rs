@@ -1,4 +1,4 @@
-//! Interprets one iteration's observations after a quorum loss: of the missing peers, and of the surviving peers that
+//! Interprets one iteration's observations of the missing peers after a quorum loss, and of the surviving peers that
 //! outrank this one (R8).
 
 use core::net::IpAddr;

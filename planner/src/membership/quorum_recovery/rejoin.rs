@@ -116,7 +116,7 @@ pub(crate) fn decide(
 
 /// The members whose replicas may replace the local ones; `None` until the set has been stable for two heartbeats.
 ///
-/// They must have finished joining and not be shutting down, so that two peers never drop a shard in favour of each
+/// They must have finished joining and not be shutting down, so that two peers never drop a shard in favor of each
 /// other. Their replicas must also have every write that the local ones have.
 fn settled(
     settings: &Settings,

@@ -35,8 +35,9 @@ pub(crate) struct SurvivorView<'a> {
     inherited: BTreeSet<PeerId>,
 }
 
-/// A survivor's priority for making the claim; the greatest goes first. In order: it has joined the generation, it has
-/// the highest commit index, its Raft state was not reset for a failed claim, and it has the lowest peer id.
+/// A survivor's priority for making the claim; the highest rank goes first. The criteria, in order: it has joined the
+/// generation, it has the highest commit index, its Raft state was not reset for a failed claim, and it has the lowest
+/// peer id.
 type Rank = (bool, Option<u64>, bool, Reverse<PeerId>);
 
 impl<'a> SurvivorView<'a> {
