@@ -68,7 +68,8 @@ pub(crate) fn lost_lines() -> usize {
 /// Writes a line verbatim through the log queue. If the queue is full, the line is dropped and counted.
 pub(crate) fn plain(line: &str) {
     if let Some(mut out) = OUT.get().cloned() {
-        // A single write keeps other lines from interleaving. The queue counts drops, so the result is ignored.
+        // Write the line in one call, so that other lines cannot interleave with it. Ignore the result, because the
+        // queue counts dropped lines.
         let _ = out.write_all(format!("{line}\n").as_bytes());
     }
 }

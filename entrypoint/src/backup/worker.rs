@@ -80,7 +80,7 @@ struct ReplicaStatus {
 }
 
 impl BackupWorker {
-    /// `client` connects to the local Qdrant.
+    /// Creates the worker. `client` is the client for the local Qdrant.
     pub(crate) fn new(
         backup_store: BackupStore,
         client: Client,
@@ -97,7 +97,7 @@ impl BackupWorker {
     }
 
     /// Uploads this task's shards for every backup that the leader announces, until the reconcile loop stops. If the
-    /// announcement ends or changes, the running upload is cancelled and its partial file is discarded.
+    /// leader withdraws or replaces the backup, the running upload is canceled and its partial file is discarded.
     pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupCall>>) {
         loop {
             let call = calls.borrow_and_update().clone();
@@ -179,8 +179,8 @@ impl BackupWorker {
     ) -> Result<Option<R>, Unread> {
         match self.backup_store.read(backup, entry).await {
             RecordRead::Good(record) => return Ok(Some(record)),
-            // The controller announces a backup only after writing its plan, so the record is not visible yet or the
-            // backup has been deleted.
+            // The controller announces a backup only after writing its plan, so a missing record is either not visible
+            // yet or was deleted with the backup.
             RecordRead::Absent => return Err(Unread(format!("{} was not found", entry.path()))),
             RecordRead::Refused(why) => log_not_uploading(backup, &why.to_string()),
             RecordRead::Unread(why) => return Err(Unread(why)),
@@ -222,7 +222,8 @@ impl BackupWorker {
                 );
                 PartOutcome::Taken(taken)
             }
-            // An earlier file still occupies the I/O thread. Retry: either that file finishes or the store is hung.
+            // An earlier upload still occupies the I/O thread, because it has not finished or the store is hung. Retry
+            // later.
             Err(UploadError::File(
                 error @ (FileError::Occupied { .. } | FileError::Stuck { .. }),
             )) => {
@@ -269,7 +270,8 @@ impl BackupWorker {
         let sampler = sampler.keyed(collection.description.as_ref());
         let sampled = sampler.before(before.count.points).await;
         let started = now().ok_or(UploadError::Clock)?;
-        // Open the file in the store first, because Qdrant holds the segments for as long as the stream is open.
+        // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
+        // open.
         let folder = self
             .storage
             .join("collections")

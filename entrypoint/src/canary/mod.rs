@@ -39,7 +39,7 @@ pub(crate) struct Canary {
     leadership: Leadership,
     /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
-    /// Whether this instance has taken its first step since this task became the leader.
+    /// Whether `step` has run since this task became the leader.
     started: bool,
 }
 
@@ -47,7 +47,7 @@ impl LeaderJob for Canary {
     async fn step(&mut self) -> Next {
         let mut due = self.due.lock().await;
         if !std::mem::replace(&mut self.started, true) {
-            // Discard the canary result from an earlier term as leader, which is outdated.
+            // Discard the outdated canary result from this task's previous term as leader.
             self.change(|last| *last = None);
             *due = self.next(self.clean().await);
         } else if *due <= Instant::now() {
@@ -59,7 +59,7 @@ impl LeaderJob for Canary {
             // dead peer.
             *due = self.next(clean && self.clean().await);
         }
-        // Wake up early, because a manual run that leaves a collection behind makes the next step due sooner.
+        // Limit the sleep, because a manual run may leave a collection behind and bring the next cleanup forward.
         Next::After(
             due.saturating_duration_since(Instant::now())
                 .min(CLEANUP_RETRY),
@@ -68,7 +68,7 @@ impl LeaderJob for Canary {
 }
 
 impl Canary {
-    /// `client` connects to the local Qdrant.
+    /// Creates the canary job. `client` is the client for the local Qdrant.
     pub(crate) fn new(
         client: Client,
         pause: Pause,

@@ -19,8 +19,8 @@ use crate::qdrant::other_qdrant::qdrant_of;
 
 /// The timeout of a canary request. A client would consider a slower response an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of replicas in a canary collection. With more, a run would mostly measure consensus, not the
-/// nodes.
+/// The maximum number of replicas in a canary collection. With more replicas, a run would mostly measure consensus
+/// rather than the nodes.
 const MAX_REPLICAS: usize = 12;
 
 /// A peer and the client for its Qdrant.
@@ -134,7 +134,7 @@ async fn create(client: &Client, name: &str, nodes: usize) -> Result<()> {
         },
         shard_number: Some(1),
         replication_factor: Some(replicas),
-        // Require every replica, to expose write failures that a normal client would not notice.
+        // Require an acknowledgment from every replica, to expose write failures that a normal client would not notice.
         write_consistency_factor: Some(replicas),
     };
     let client = client.with_timeout(COMMIT_TIMEOUT);

@@ -115,7 +115,8 @@ fn state(backup: &KnownBackup) -> String {
     }
 }
 
-/// Verifies one backup or all, in the configured store or in a `copy` of it. Returns the exit code.
+/// Verifies one backup or all backups, either in the configured store or in the copy of a store at `copy`. Returns the
+/// exit code.
 pub(crate) async fn verify(
     config: &Config,
     copy: Option<PathBuf>,
@@ -148,7 +149,7 @@ pub(crate) async fn verify(
     }
     let wrong = all.iter().any(|one| !one.files.wrong.is_empty());
     let unread = all.iter().any(|one| !one.files.unread.is_empty());
-    // A missing directory looks like an empty one, and neither may count as a successful verification.
+    // Fail if no backup was checked, so that a missing or empty directory does not count as a successful verification.
     if all.iter().all(|one| one.skipped.is_some()) {
         bail!(
             "no finished backup found in {}, so nothing was checked: the path must be the directory that contains `sets`",

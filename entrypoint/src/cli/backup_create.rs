@@ -20,19 +20,19 @@ use crate::store;
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long NFS caching can hide a new backup plan, after the request for that backup has already been removed.
+/// How long a new backup plan may stay invisible due to NFS caching, after its backup request has been removed.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
 const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
                                or `set.given_up` in the leader's log for the reason";
 
-/// Requests a backup, and waits for it if `wait`.
+/// Requests a backup and, if `wait` is set, waits for it to finish.
 pub(crate) async fn run(
     config: &Config,
     request: &RequestedBackup,
     wait: bool,
     json: bool,
 ) -> Result<()> {
-    // The serving task also reads the cluster metadata twice, so allow more than one commit timeout.
+    // The task that handles the request also reads the cluster metadata twice, so allow more than one commit timeout.
     let answer = ControlPort(config)
         .request(Method::POST, "/v1/sets", Some(request), COMMIT * 2)
         .await?;

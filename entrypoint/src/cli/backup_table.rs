@@ -1,4 +1,5 @@
-//! The table of `backup list` and `backup prune --dry-run`, with one line per backup. `--json` has the full reasons.
+//! Renders the table for `backup list` and `backup prune --dry-run`, with one line per backup. Only the `--json` output
+//! includes the full retention reasons.
 
 use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, Tier};

@@ -90,7 +90,8 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         ])),
         Command::Run => {
             let config = config()?;
-            // Without a command, `QDRANT_URI` or `QDRANT_BOOTSTRAP` selects pass-through mode, which contradicts `run`.
+            // `QDRANT_URI` and `QDRANT_BOOTSTRAP` select pass-through mode, so they conflict with an explicit `run`
+            // command.
             if let Some(name) = passthrough::variable_set(variable) {
                 anyhow::bail!(InvalidConfig(vec![format!(
                     "{name} conflicts with `run`, which sets Qdrant's URI and bootstrap peer itself: remove {name}, or omit `run` to only supervise Qdrant"
@@ -109,7 +110,7 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         Command::Canary => code = query::canary(&config()?, json).await?,
         Command::Alarms { prometheus } => query::alarms(json, prometheus)?,
         Command::Completions { shell } => {
-            // clap_complete panics on a write error, so it writes to memory.
+            // Generate the script into a buffer, because clap_complete panics on a write error.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "entrypoint", &mut script);
             out!("{}", String::from_utf8_lossy(&script));
@@ -206,7 +207,7 @@ fn print_done(line: &str, json: bool) {
     }
 }
 
-/// The default of `--owner`.
+/// Returns the default value of `--owner`.
 fn user() -> String {
     let names = ["USER", "LOGNAME"].map(std::env::var).into_iter().flatten();
     let mut names = names.filter(|name| !name.trim().is_empty());

@@ -1,4 +1,5 @@
-//! Prints a command's output. Unlike the standard macros, these do not panic on a closed pipe, as with `| head`.
+//! Macros for printing a command's output. Unlike the standard macros, they do not panic on a closed pipe (as with `|
+//! head`).
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
@@ -34,6 +35,6 @@ pub(super) fn to_stdout(text: Arguments<'_>) {
 }
 
 pub(super) fn to_stderr(line: Arguments<'_>) {
-    // There is nowhere left to report that standard error cannot be written.
+    // Ignore the error: if standard error is not writable, there is nowhere to report it.
     let _ = writeln!(io::stderr(), "{line}");
 }

@@ -43,7 +43,8 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
         newer_qdrant: args.newer_qdrant,
         dry_run: args.dry_run,
     };
-    // Use a long timeout: the serving task reads the metadata of every backup, perhaps from a slow store.
+    // Use a long timeout: the task that handles the request reads the metadata of every backup, and the store may be
+    // slow.
     let taken: Taken = parse(
         ControlPort(config)
             .request(Method::POST, ROUTE, Some(&ask), COMMIT * 8)
@@ -137,7 +138,8 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     lines
 }
 
-/// Waits for the manual restore with the token `job`, or for disaster recovery if `None`, and prints its progress.
+/// Waits for a restore and prints its progress. `job` is the token of a manual restore, or `None` for disaster
+/// recovery.
 async fn wait_for_restore(config: &Config, job: Option<&Token>) -> Result<String> {
     let port = ControlPort(config);
     let mut last_printed = String::new();

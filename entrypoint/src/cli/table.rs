@@ -1,13 +1,13 @@
-//! Human-readable tables, fitted to the terminal's width. Colour is used only on a terminal.
+//! Human-readable tables, fitted to the terminal's width. Color is used only on a terminal.
 
 use std::io::IsTerminal;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use planner::alarms::Severity;
 
-/// The table width if the output is not a terminal. Such a table still fits into an email or a ticket.
+/// The table width when the output is not a terminal. It is narrow enough for an email or a ticket.
 const DEFAULT_WIDTH: u16 = 120;
-/// Narrower tables would leave no room for text beside the first column.
+/// The minimum table width. A narrower table would leave no room for text next to the first column.
 const MIN_WIDTH: u16 = 40;
 
 /// The output width in columns.

@@ -1,4 +1,4 @@
-//! Defaults of the backup settings that depend on other variables, and loading of the password file.
+//! Derives the backup defaults that depend on other variables, and loads the password file.
 
 use std::path::Path;
 
@@ -46,7 +46,8 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             }),
         }
     }
-    // Require the new password, or forgetting it would switch the repository to the publicly known default password.
+    // Require a new password. Otherwise, omitting it by mistake would switch the repository to the publicly known
+    // default password.
     if config.backup_password_previous.is_some()
         && config.backup_password.is_none()
         && config.backup_password_file.is_none()
@@ -57,8 +58,8 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             advice: "set the new password, or remove the previous one".into(),
         });
     }
-    // The old variable name suggests a task definition from the first release. Default to archives, so that a rollback
-    // to that release can still read the backups.
+    // A task definition that sets the old name `ENTRYPOINT_SETS` probably dates from the first release. Default to the
+    // archive format, so that the backups stay readable after a rollback to that release.
     if reader.holds(SETS)
         && !reader.holds(vars::BACKUP_FORMAT.name)
         && config.backup_password.is_none()

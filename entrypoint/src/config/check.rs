@@ -44,7 +44,7 @@ pub fn render_check(config: &Config) -> String {
 
 /// The JSON form of [`render_check`].
 pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
-    // Programs written against earlier releases look variables up by their old names.
+    // Include the old variable names too, because programs written for earlier releases look them up.
     let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
         let effective = config
             .effective

@@ -33,7 +33,7 @@ pub(super) struct Var<T: 'static> {
     pub(super) default: fn() -> T,
     /// Describes, for the documentation, how the default is derived from other values.
     pub(super) derived: Option<&'static str>,
-    /// Whether an empty value counts as unset, as Qdrant 1.19 treats an empty API key (its `src/settings.rs:352`).
+    /// Whether an empty value counts as unset, as an empty API key does in Qdrant 1.19 (`src/settings.rs:352`).
     /// Otherwise an empty value is an error, so that an empty template parameter does not silently select the default.
     pub(super) empty_is_unset: bool,
     /// The description shown in the documentation.
@@ -98,7 +98,8 @@ pub(super) const fn derived<T>(
     settled(name, group, || None, how, doc)
 }
 
-/// Declares a variable whose default `Config::from_env` computes from other variables, replacing `initial`.
+/// Declares a variable whose default depends on other variables. `initial` is a placeholder until `Config::from_env`
+/// computes that default.
 pub(super) const fn settled<T>(
     name: &'static str,
     group: Group,

@@ -3,7 +3,7 @@
 
 use super::nearest::nearest;
 
-/// Up to this edit distance a name counts as a typo, rather than as a setting of another Qdrant version.
+/// The maximum edit distance at which a name counts as a typo rather than as a setting of another Qdrant version.
 const MISTAKES: usize = 2;
 /// Typo detection skips settings whose last word is shorter than this, because valid short names are too similar.
 const SHORTEST: usize = 5;
@@ -101,7 +101,7 @@ pub(super) enum Meaning {
     Unknown,
 }
 
-/// Classifies an upper-case variable name. `has_key` is whether any API key is configured for Qdrant.
+/// Classifies an upper-case variable name. `has_key` indicates whether any API key is configured for Qdrant.
 pub(super) fn meaning(name: &str, has_key: bool) -> Meaning {
     let setting = name.starts_with("QDRANT__");
     if setting && (KNOWN.contains(&name) || OPEN.iter().any(|part| name.starts_with(part))) {

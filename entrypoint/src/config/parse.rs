@@ -216,7 +216,8 @@ impl Value for Duration {
             Ok(duration) => Ok(duration),
             Err(_) => Err(anyhow!("not a duration")),
         };
-        // humantime reads `M` as months, which always exceeds 24 hours, so retry in lower case, where it means minutes.
+        // humantime reads `M` as months, which would exceed the 24-hour limit. Retry in lower case, because `m` means
+        // minutes.
         read(text).or_else(|problem| read(&text.to_ascii_lowercase()).map_err(|_| problem))
     }
 
@@ -425,7 +426,8 @@ impl Value for Name {
 impl Value for Word {
     const KIND: &'static str = "string";
     const FORM: &'static str = "1 to 1024 printable ASCII characters without spaces";
-    // The store records the stack ID verbatim, so an ID stripped of its quotes would look like another stack's.
+    // Keep the quotes: the store records the stack ID verbatim, so the same ID without quotes would look like a
+    // different stack.
     const QUOTES_COUNT: bool = true;
 
     fn parse(text: &str) -> Result<Self> {

@@ -17,8 +17,9 @@ impl QdrantSettings {
         }
     }
 
-    /// Promotes the alternate API key if it is the only one. A quoted key is also accepted without its quotes, because
-    /// some clients load the same env file with a tool that strips them. Returns a warning if the key is quoted.
+    /// Makes the alternate API key the primary key if no primary key is set. A quoted key is also accepted without its
+    /// quotes, because some clients load the same env file with a tool that strips them. Returns a warning if the key
+    /// is quoted.
     pub(super) fn normalize_keys(&mut self) -> Option<String> {
         if self.api_key.is_none() {
             self.api_key = self.alt_api_key.take();
@@ -45,10 +46,10 @@ impl QdrantSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum When {
     Always,
-    /// Only if `api_key` is set. Peers never authenticate with the alternate key, so enforcing internal authentication
-    /// without `api_key` would lock them out.
+    /// Apply the default only if `api_key` is set. Peers never authenticate with the alternate key, so enforcing
+    /// internal authentication without `api_key` would lock them out.
     WithApiKey,
-    /// Only if the user has not set the named variable, which our default would override.
+    /// Apply the default only if the user has not set the named variable, which the default would override.
     Without(&'static str),
 }
 
@@ -81,7 +82,8 @@ impl Basis {
     }
 
     /// The default write consistency factor: one less than the replication factor, so that a dead replica does not
-    /// block writes. Two replicas are enough for an acknowledged write to survive the loss of any one task.
+    /// block writes. It is capped at two, which is enough for an acknowledged write to survive the loss of any one
+    /// task.
     fn acknowledgements(&self) -> u32 {
         self.factor().saturating_sub(1).clamp(1, 2)
     }
@@ -96,8 +98,8 @@ pub(super) struct Setting {
     pub(super) name: &'static str,
     pub(super) value: Value,
     pub(super) when: When,
-    /// Qdrant's stock value. Any other value in its configuration files is the user's and takes precedence over our
-    /// default. With `None`, our default always overrides the files.
+    /// Qdrant's stock value. Any other value in its configuration files was chosen by the user and takes precedence
+    /// over our default. If this is `None`, our default always overrides the files.
     pub(super) usual: Option<&'static str>,
 }
 
@@ -120,16 +122,17 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: None,
     },
-    // Connections to a stopped task hang, and while Qdrant waits for one, its calls to all other peers are blocked,
-    // including leader elections. Qdrant's default is 2 seconds per attempt.
+    // Shortens the connection timeout from Qdrant's default of 2 seconds per attempt. A connection attempt to a stopped
+    // task hangs, and blocks Qdrant's calls to all other peers, including those for leader elections.
     Setting {
         name: "QDRANT__CLUSTER__CONNECTION_TIMEOUT_MS",
         value: Value::Text("200"),
         when: When::Always,
         usual: Some("2000"),
     },
-    // Raft followers start an election after 20 to 40 ticks without a heartbeat. A write that fails on a replica blocks
-    // until consensus deactivates that replica, which needs a leader. Qdrant's default is 100 ms.
+    // Shortens the Raft tick from Qdrant's default of 100 ms. Followers start an election after 20 to 40 ticks without
+    // a heartbeat. A write that fails on a replica blocks until consensus deactivates that replica, which requires a
+    // leader.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
         value: Value::Text("50"),
@@ -151,12 +154,13 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::WithApiKey,
         usual: Some(""),
     },
-    // By default Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in `tmp` of the
-    // snapshots directory. Qdrant clears `tmp` at startup, which in a shared directory would delete other tasks' files.
+    // By default Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in the `tmp`
+    // subdirectory of the snapshots directory. Qdrant clears `tmp` at startup, which would delete other tasks' files if
+    // the directory is shared.
     Setting {
         name: "QDRANT__STORAGE__TEMP_PATH",
-        // Qdrant already keeps other temporary files in `tmp` of its storage. Recovered shards are renamed into place,
-        // so the temporary directory must be on the same file system as the data.
+        // Qdrant already keeps other temporary files in `<storage>/tmp`. Recovered shards are renamed into place, so
+        // the temporary directory must be on the same file system as the data.
         value: Value::InStorage("tmp"),
         when: When::Always,
         usual: None,
@@ -171,8 +175,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("1"),
     },
-    // The number of replicas that must acknowledge a write. If it equalled the replication factor, one dead task would
-    // block all writes until its replicas are dropped.
+    // The number of replicas that must acknowledge a write. If it equaled the replication factor, one dead task would
+    // block all writes until its replicas were dropped.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR",
         value: Value::Number(
@@ -182,8 +186,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("1"),
     },
-    // Qdrant's default shard count is the current number of peers, which varies during rolling updates. Two shards with
-    // three replicas each put one replica on each of six tasks.
+    // Uses a fixed shard count, because Qdrant's default is the current number of peers, which varies during rolling
+    // updates. With two shards and three replicas per shard, each of six tasks holds one replica.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
         value: Value::Number("2; 1 when `ENTRYPOINT_CLUSTER_SIZE` is 1", Basis::shards),

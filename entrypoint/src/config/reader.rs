@@ -19,7 +19,7 @@ use super::{
     qdrant::SETTINGS,
 };
 
-/// Reads from one snapshot of the environment.
+/// Reads configuration variables from a copy of the environment that is taken once.
 pub(super) struct Reader {
     /// The environment variables. Names of Qdrant settings are upper-cased, because Qdrant ignores their case (crate
     /// `config` 0.15, env.rs:269).

@@ -38,7 +38,7 @@ fn all() -> impl Iterator<Item = &'static Rule> {
 }
 
 static RULES: &[Rule] = &[
-    // More than one task needs `ENTRYPOINT_DNS_NAME`.
+    // A cluster with more than one task requires `ENTRYPOINT_DNS_NAME`.
     Rule {
         uses: &[vars::CLUSTER_SIZE.name, vars::DNS_NAME.name],
         check: |config, findings| {
@@ -219,7 +219,8 @@ impl Findings {
             },
             advice: advice.into(),
         };
-        // Older images accepted any snapshots path in Qdrant's configuration files, so only warn: upgrades must work.
+        // Older images accepted any snapshots path in Qdrant's configuration files, so only warn, to avoid breaking
+        // upgrades.
         match file.is_some() && var.name() == vars::QDRANT_SNAPSHOTS_PATH.name {
             true => self.warnings.push(error.to_string()),
             false => self.errors.push(error),

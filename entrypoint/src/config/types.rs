@@ -224,7 +224,7 @@ pub enum MinReplicationFactor {
 impl MinReplicationFactor {
     /// The default replication factor of new collections.
     pub(super) const USUAL: u32 = 3;
-    /// The value if no variable sets a replication factor.
+    /// The minimum replication factor that applies if no variable sets one.
     pub(super) const DEFAULT: Self = Self::Wanted(Self::USUAL);
 
     /// The minimum replication factor, or `None` if none is enforced.

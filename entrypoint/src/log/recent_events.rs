@@ -12,7 +12,7 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The buffer holds `LINES` lines of about `LONGEST` bytes at most, which is roughly 256 KiB.
+/// The buffer holds `LINES` lines of up to about `LONGEST` bytes each, roughly 256 KiB in total.
 const LINES: usize = 256;
 const LONGEST: usize = 1000;
 /// Large machine-readable log fields, which are omitted from the buffered events.
@@ -90,7 +90,7 @@ struct LoggedFields {
 impl LoggedFields {
     fn take(&mut self, field: &Field, value: fmt::Arguments<'_>) {
         let name = field.name();
-        // Handle the event name before the length limit, because a long message may precede it.
+        // Record the event name before checking the length limit, so that it is not lost after a long message.
         if name == "event" {
             self.event = Some(value.to_string());
             return;

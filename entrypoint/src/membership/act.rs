@@ -68,7 +68,7 @@ pub(crate) struct ActionRunner<'a> {
 }
 
 impl ActionRunner<'_> {
-    /// Executes `action`. `seen` is the observation that it was decided on.
+    /// Executes `action`. `seen` is the observation that led to this action.
     pub(crate) async fn act(
         &mut self,
         action: &Action,
@@ -165,9 +165,8 @@ impl ActionRunner<'_> {
         }
     }
 
-    /// Claims a generation: writes the store identity, a label on the local disk, and then the claim in the store.
-    /// After a crash the label shows how to continue, and a delayed write of the claim is still recognized as this
-    /// task's.
+    /// Claims a generation: writes the store identity, then the data label on the local disk, then the claim in the
+    /// store. After a crash, the label lets this task resume and recognize a delayed write of the claim as its own.
     async fn claim(
         &mut self,
         number: u64,
@@ -299,8 +298,8 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Permanently clears the on-disk flag for an unfinished restore. That is safe because the cluster metadata never
-    /// reverts a finished restore.
+    /// Permanently clears the data label's flag that marks a restore as unfinished. This is safe because the cluster
+    /// metadata never changes a finished restore back to unfinished.
     fn restored(&self) -> Result<(), ActError> {
         let label = self.disk.observe()?.label;
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
@@ -318,7 +317,7 @@ impl ActionRunner<'_> {
         uri: &str,
     ) -> Result<(), ActError> {
         let wanted = DataLabel::of(formed, Stage::Joining);
-        // Record the generation on disk before starting Qdrant, so that there is never data of an unknown generation.
+        // Record the generation on disk before starting Qdrant, so that the generation of its data is always known.
         if label != Some(&wanted) {
             self.disk.write_label(&wanted)?;
         }
@@ -400,7 +399,7 @@ impl ActionRunner<'_> {
     }
 }
 
-/// Returns the highest formed generation according to the store or to the cluster identity of a peer.
+/// Returns the highest generation known to have been formed, according to the store or any peer's cluster identity.
 pub(crate) fn proven<'a>(
     store: &'a Observed<Store>,
     seen: &'a Observation,

@@ -207,7 +207,7 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
     let mut fixture = Fixture::new().await;
     fixture.act(claim()).await.unwrap();
     let ours = fixture.label().unwrap().generation;
-    // The decision assumed an abandoned claim, but the generation was formed.
+    // The action assumes that the claim was abandoned, but the generation has in fact been formed.
     let formed = ClusterIdentity {
         generation: ours.clone(),
         ..formed(1, "")
@@ -315,7 +315,7 @@ async fn an_abandoned_claim_cannot_be_formed() {
     ));
 }
 
-/// A member of generation 1 that has Raft state and a collection, and whose generation is recorded in the store.
+/// Returns a member of generation 1 with Raft state and a collection. Its generation is recorded in the store.
 async fn survivor() -> Fixture {
     let mut fixture = Fixture::new().await;
     fixture

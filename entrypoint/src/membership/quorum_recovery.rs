@@ -24,8 +24,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_DROPS: usize = 32;
 
 impl ActionRunner<'_> {
-    /// Records the claim on the local disk before writing it to the store, so that a delayed write is still recognized
-    /// as this task's.
+    /// Claims the next generation for a quorum recovery. The claim is recorded on the local disk before it is written
+    /// to the store, so that this task still recognizes a delayed write as its own.
     pub(crate) async fn claim_recovery(
         &mut self,
         label: Option<&DataLabel>,
@@ -80,8 +80,8 @@ impl ActionRunner<'_> {
         Ok(self.qdrant.start(Start::Reinit).await?)
     }
 
-    /// Stops Qdrant because another task is leading a quorum recovery. First records that on disk, so that Qdrant stays
-    /// stopped if the entrypoint restarts.
+    /// Stops Qdrant because another task is leading a quorum recovery. Writes a marker to disk first, so that Qdrant
+    /// stays stopped if the entrypoint restarts.
     pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
         let mut label = self.disk.observe()?.label;
         let label = label
@@ -103,7 +103,8 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Removes the on-disk marker with which `stop_for_claim` keeps Qdrant stopped, if any, before Qdrant is restarted.
+    /// Removes the on-disk marker that `stop_for_claim` wrote to keep Qdrant stopped, if it exists. Called before
+    /// Qdrant is restarted.
     pub(crate) async fn clear_hold(&mut self, seen: &Observation) -> Result<(), ActError> {
         if seen.disk.label.as_ref().is_none_or(|s| s.held.is_none()) {
             return Ok(());

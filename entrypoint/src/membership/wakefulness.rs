@@ -14,9 +14,11 @@ use std::time::{Duration, Instant};
 
 use tokio_util::task::AbortOnDropHandle;
 
-/// How often the async timer checks for a freeze: far below half of any reasonable loss timeout, and still cheap.
+/// How often the async timer checks for a freeze. The interval is far below half of any reasonable loss timeout, yet
+/// long enough to be cheap.
 const TICK: Duration = Duration::from_millis(250);
-/// How often the dedicated thread checks for a freeze. Ordinary scheduling delays are far shorter than a long freeze.
+/// How often the dedicated thread checks for a long freeze. Ordinary scheduling delays are far too short to be mistaken
+/// for one.
 const THREAD_TICK: Duration = Duration::from_millis(20);
 
 /// The freeze detector for this process.

@@ -1,9 +1,9 @@
 //! The task's local disk: the data label, which records the cluster generation of Qdrant's files, and the two ways to
-//! free the disk (delete or quarantine).
+//! clear the disk for reuse (deleting or quarantining those files).
 //!
 //! The entrypoint owns `<storage>/.entrypoint/`, where `stamp.json` records which generation the data belongs to and
 //! `aside/` holds quarantined data. Everything else in the storage directory is Qdrant's. `planner::destruction`
-//! decides whether a disk may be freed.
+//! decides whether a disk may be cleared.
 
 mod lock;
 mod raft;
@@ -31,7 +31,7 @@ const QUARANTINE: &str = "aside";
 /// A marker file that exists while Qdrant's files are being deleted or quarantined. An interrupted operation must be
 /// completed ([`Disk::finish`]) before the disk is used for anything else.
 const FREEING: &str = "freeing";
-/// The size limit for reading `stamp.json`, which normally has a few hundred bytes.
+/// The size limit for reading `stamp.json`, which is normally a few hundred bytes long.
 const LABEL_LIMIT: u64 = 64 << 10;
 
 /// An error on the task's local disk.
@@ -150,8 +150,8 @@ impl Disk {
         lock::hold(&self.state_dir(), &self.storage, task, timeout).await
     }
 
-    /// Updates the peer's address to `uri` in the Raft state if it is the cluster's only peer. Qdrant itself announces
-    /// a new address through the other peers, and fails to start if there are none.
+    /// Updates this peer's address in the Raft state to `uri` if it is the cluster's only peer. Qdrant announces a
+    /// changed address through the other peers, and fails to start if there are none.
     pub(crate) fn follow_address(&self, uri: &str) -> Result<(), DiskError> {
         raft::follow_address(&self.storage, uri)
     }
@@ -371,7 +371,7 @@ impl Disk {
         Ok(files)
     }
 
-    /// Fails if freeing the disk would touch another mounted file system or delete collections.
+    /// Fails if clearing the disk would touch another mounted file system or delete collections.
     fn check_safe_to_free(&self, target: &str) -> Result<(), DiskError> {
         let device = |path: &Path| fs::symlink_metadata(path).at("stat", path);
         let own = device(&self.storage)?.dev();

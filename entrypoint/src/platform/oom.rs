@@ -21,8 +21,8 @@ pub enum Oom {
 }
 
 impl Oom {
-    /// Classifies a child's exit from the OOM kill counter before it started and after it exited. `killed` means that
-    /// it died from a SIGKILL that we did not send.
+    /// Classifies a child's exit by comparing the OOM kill counter before it started and after it exited. `killed`
+    /// means that it died from a SIGKILL that we did not send.
     pub fn judge(killed: bool, before: Option<u64>, after: Option<u64>) -> Self {
         match (killed, before, after) {
             (false, ..) => Self::No,

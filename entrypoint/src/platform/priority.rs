@@ -4,8 +4,8 @@
 pub(crate) const NORMAL: i32 = 0;
 /// The lowest priority, for work that should use only otherwise idle CPU time.
 pub(crate) const LOWEST: i32 = 19;
-/// For background work: about a tenth of a contended CPU and all of an idle one. It yields to latency-sensitive work
-/// but still makes progress.
+/// The niceness for background work, which gets about a tenth of a contended CPU and all of an idle one. Such work
+/// yields to latency-sensitive work but still makes progress.
 pub(crate) const BACKGROUND: i32 = 10;
 
 /// Sets the niceness of the calling thread, which the threads and processes that it starts inherit. Lowering one's own

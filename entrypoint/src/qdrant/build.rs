@@ -278,8 +278,8 @@ mod tests {
     async fn answer_of(script: &str) -> Result<Build> {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("qdrant");
-        // A shell writes the script: if this process did, a concurrently spawned child could inherit the open file, and
-        // executing it would fail with ETXTBSY.
+        // Write the script through a shell. If this process wrote it, a concurrently spawned child could inherit the
+        // open file, and executing the script would fail with ETXTBSY.
         let text = format!("printf '#!/bin/sh\\n%s\\n' '{script}' > \"$0\"; chmod 755 \"$0\"");
         let mut write = std::process::Command::new("sh");
         assert!(

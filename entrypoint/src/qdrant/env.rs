@@ -1,5 +1,5 @@
-//! Builds Qdrant's environment: the entrypoint's own, without the variables that Qdrant must not see, and with
-//! overrides that make both programs use the same settings.
+//! Builds Qdrant's environment from the entrypoint's: removes the variables that Qdrant must not see, and adds
+//! overrides so that both programs use the same settings.
 
 use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use super::FOUNDER;
 use crate::config::{Config, as_qdrant_reads};
 
-/// Private and link-local networks, where the tasks and their host's services are. They bypass the proxy.
+/// The private and link-local networks, which bypass the proxy. They contain the tasks and the services of their hosts.
 const PRIVATE: &str = "localhost,127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,169.254.0.0/16,::1,fc00::/7,fe80::/10";
 /// The variables that configure a proxy for Qdrant's HTTP client.
 const PROXIES: [&str; 6] = [

@@ -113,7 +113,7 @@ fn applied(info: &ClusterInfo) -> Option<u64> {
     (info.raft.pending_operations == 0).then_some(info.raft.commit)
 }
 
-/// Inspects the local Qdrant. `before` is the Raft index that was known to be applied beforehand.
+/// Inspects the local Qdrant. `before` is the Raft index that was known to be applied before the inspection began.
 async fn read(
     client: &Client,
     peer: u64,

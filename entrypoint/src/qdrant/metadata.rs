@@ -1,7 +1,7 @@
 //! Typed access to the cluster metadata, Qdrant's replicated key-value map.
 //!
-//! A read returns a record, or finds the key absent (`Ok(None)`) or invalid, or fails to reach Qdrant. The last write
-//! wins; there is no compare-and-set.
+//! A read has four possible outcomes: a record, an absent key (`Ok(None)`), an invalid value, or a failure to reach
+//! Qdrant. The last write wins; there is no compare-and-set.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Longer than Qdrant's own timeout for a commit.
+/// The timeout for a write to the cluster metadata. It is longer than Qdrant's own commit timeout.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The key of the cluster identity, which proves that a peer is a member of a generation.
@@ -53,7 +53,7 @@ pub enum MetadataError {
 #[derive(Debug)]
 pub(crate) struct MetadataKey<T> {
     pub name: &'static str,
-    /// Accept only records of version [`FORMAT`], because acting on a partly understood newer record is unsafe.
+    /// Whether only records of version [`FORMAT`] are accepted. Acting on a partly understood newer record is unsafe.
     versioned: bool,
     /// Appended to the error message for an invalid value.
     advice: &'static str,
@@ -139,7 +139,7 @@ impl<T: Serialize> MetadataKey<T> {
             .await
     }
 
-    /// Like [`Self::write`], with the client's own timeout.
+    /// Like [`Self::write`], but uses the timeout of `client`.
     pub(crate) async fn write_in_time(
         &self,
         client: &Client,

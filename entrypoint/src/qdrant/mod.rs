@@ -81,7 +81,7 @@ struct Endpoint {
     address: IpAddr,
     api_key: Option<ApiKey>,
     tls: Option<Tls>,
-    /// Whether TLS is tried first.
+    /// Whether the client tries HTTPS first.
     secure: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Qdrant {
     recovering: bool,
     /// The generation began with a restore, so Qdrant must be allowed to recover snapshots from URLs.
     restoring: bool,
-    /// Qdrant's error message, for as long as it rejects this task's API key.
+    /// Qdrant's error message, set while Qdrant rejects this task's API key.
     key_rejected: Option<String>,
     /// The error message if Qdrant was not started because its TLS setting differs from the cluster's.
     mixed: Option<String>,
@@ -437,7 +437,8 @@ impl Qdrant {
         }
     }
 
-    /// Clears the restart history and the cached state after the disk was freed, since Qdrant will be a new peer.
+    /// Clears the restart history and the cached state after Qdrant's files were deleted or quarantined, since it will
+    /// start as a new peer.
     pub(crate) fn reset(&mut self) {
         self.forget();
         self.restarts = Restarts::default();

@@ -123,8 +123,9 @@ impl Qdrant {
         observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
     }
 
-    /// Reads the controller's admissions and drains. An empty record is cached while the commit index is unchanged, but
-    /// only once that index was seen twice: Qdrant reports an index just before it counts the operation as pending.
+    /// Reads the controller's admissions and drains. An empty record is cached while the commit index is unchanged.
+    /// Caching starts only after the same index has been seen twice, because Qdrant reports a new index just before it
+    /// counts the operation as pending.
     async fn orders(&mut self, info: &ClusterInfo) -> Observed<ControllerOrders> {
         let applied =
             |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);

@@ -1,4 +1,4 @@
-//! Allocates private ports, on which Qdrant runs out of reach of its clients, or of both clients and peers.
+//! Allocates private ports that hide Qdrant from its clients, or from both clients and peers.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, TcpListener};

@@ -16,7 +16,8 @@ use crate::events;
 /// Qdrant ignores the variable and needs no permission to bootstrap.
 pub(crate) const FOUNDER: &str = "QDRANT_FOUNDER";
 
-/// A restore needs this setting, because Qdrant downloads the snapshots from the entrypoint.
+/// The setting that lets Qdrant recover snapshots from URLs. A restore needs it, because Qdrant downloads the snapshots
+/// from the entrypoint.
 pub(super) const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
 
 /// The mode in which Qdrant is started.

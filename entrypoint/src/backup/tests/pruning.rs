@@ -1,4 +1,4 @@
-//! Tests which backups are deleted, when a deletion is skipped, and what an interrupted deletion leaves.
+//! Tests which backups are deleted, when a deletion is skipped, and what remains after an interrupted deletion.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::store::{Created, Op};
 const OLD: &str = "20260228T090000Z";
 const NEW: &str = "20260228T091500Z";
 
-/// Keeps only the newest backup, and deletes unfinished ones immediately.
+/// Retention settings that keep only the newest backup and delete unfinished ones immediately.
 fn settings() -> RetentionSettings {
     RetentionSettings {
         interval: Interval::default(),
@@ -85,7 +85,7 @@ async fn prune(bench: &Bench, catalog: &BackupCatalog) -> Vec<String> {
         .await
 }
 
-/// The names of the files of a backup.
+/// Returns the names of the files in a backup's directory.
 fn of(bench: &Bench, id: &str) -> Vec<String> {
     let at = format!("sets/{id}/");
     let files = bench.files();

@@ -111,7 +111,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
         panic!("not refused");
     };
     assert_eq!(refusal.fault, Wrong::Truncated);
-    // A valid record of another type.
+    // Store a valid record of the wrong type (a pin) as the manifest.
     bench.lay(
         "manifest.json",
         &serde_json::to_vec(&sample::pin("me")).unwrap(),
@@ -222,7 +222,7 @@ async fn ambiguous_write_is_resolved_by_reading_back() {
         Created::Ours
     );
 
-    // The write takes effect only after the error, but before the retry.
+    // The write returns an error, but still takes effect before the retry.
     let gate = Gate::default();
     bench
         .store
@@ -237,7 +237,7 @@ async fn ambiguous_write_is_resolved_by_reading_back() {
         Created::Ours
     );
 
-    // The record may not be durable, or cannot be read back.
+    // The outcome of a write is unclear if the record may not be durable or cannot be read back.
     for (op, fault) in [
         (Op::Publish, Fault::ErrorBefore),
         (Op::Read, Fault::ErrorBefore),

@@ -33,7 +33,7 @@ pub(super) async fn take(
     file.finish().await
 }
 
-/// The sample manifest, changed to refer to this uploaded shard.
+/// Returns the sample manifest, modified to refer to the uploaded shard `kept`.
 pub(super) fn manifest(kept: &StoredShard) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.format = REPOSITORY_FORMAT;
@@ -71,7 +71,7 @@ async fn shard_written_by_one_task_is_read_by_another() {
     let manifest = manifest(&kept);
     let file = &manifest.collections[0].files[0];
     assert!(read(&bench.other(), file).await.unwrap().unwrap() == bytes);
-    // No data is stored in the backup's directory, and a second upload adds nothing.
+    // All data is stored in the restic repository, and uploading the same shard again adds nothing.
     assert!(bench.files().iter().all(|path| path.starts_with("restic/")));
     let again = take(&bench.other(), &bytes).await.unwrap();
     assert_eq!((again.tree, again.added), (kept.tree, 0));
@@ -91,7 +91,7 @@ async fn backup_has_one_restic_snapshot_until_it_is_forgotten() {
     assert_eq!(snapshots(&bench), 1);
     bench.other().forget(backup(SET)).await.unwrap();
     assert_eq!(snapshots(&bench), 0);
-    // No restic snapshot is created for data that is missing.
+    // No restic snapshot is created if the manifest refers to missing data.
     let mut lacking = manifest;
     lacking.collections[0].files[0].tree = Some(Sha256([1; 32]));
     assert!(bench.backup_store.keep(&lacking, &settings).await.is_err());

@@ -1,4 +1,4 @@
-//! Records for the tests.
+//! Sample backup records for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ fn description(shards: u32) -> CollectionDescription {
     }
 }
 
-/// A plan with this many collections of three shards each.
+/// Returns a backup plan with the given number of collections, each with three shards.
 pub(super) fn plan(collections: u32) -> BackupPlan {
     let collections = (0..collections).map(|n| PlannedCollection {
         index: CollectionIndex(n),
@@ -88,7 +88,7 @@ pub(super) fn plan(collections: u32) -> BackupPlan {
     }
 }
 
-/// The same plan with a later timestamp, as another task would create it.
+/// Returns the sample plan with a later timestamp, as if another task had created it.
 pub(super) fn other_plan(second: u64) -> BackupPlan {
     let later = std::time::Duration::from_secs(second);
     BackupPlan {

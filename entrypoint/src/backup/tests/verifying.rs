@@ -1,4 +1,4 @@
-//! Tests verification reads: which defects are found at which level, and which errors are not findings.
+//! Tests read verification: which defects each level detects, and which errors do not count as corruption.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::store::{DirectoryStore, sha256};
 
 const FILE: &str = "c000/s0-1.shard";
 
-/// A manifest with one file of these bytes and a valid collection configuration.
+/// Returns a manifest that lists one file containing `bytes`, and has a valid collection configuration.
 fn of(bytes: &[u8]) -> BackupManifest {
     let mut manifest = sample::manifest();
     let collection = &mut manifest.collections[0];
@@ -162,7 +162,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
     lay(bench, &manifest);
     assert_eq!(found(bench, &manifest).await, (VerificationLevel::L1, None));
 
-    // Skip the pack that holds the tree: without it the file cannot even be opened.
+    // Do not corrupt the pack that holds the restic tree, because the shard file could then not even be opened.
     let repository = BackupRepository::new(Arc::new(DirectoryStore::new(bench.dir.path())), OPEN);
     for pack in bench
         .files()

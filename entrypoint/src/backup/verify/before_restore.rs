@@ -1,4 +1,5 @@
-//! Finds the backup, made by a newer Qdrant version, that must pass a test restore before disaster recovery can use it.
+//! Finds a backup that was made by a newer Qdrant version and must pass a test restore before disaster recovery can use
+//! it.
 
 use anyhow::Result;
 use planner::backup::restore::choose::{SkipReason, WantedCollections, choose_backup_to_restore};

@@ -18,7 +18,8 @@ use super::throttle::ReadThrottle;
 use crate::backup::check_files::{Finding, ListedFile};
 use crate::backup::{BackupStore, FileError, now};
 
-/// A margin for the clock skew of the task that recorded a failed verification, and for timestamps in whole seconds.
+/// A safety margin for the timestamp of a failed verification, which comes from another task's clock and has a
+/// resolution of one second.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// The result of reading all files of a backup.
@@ -30,7 +31,7 @@ pub(crate) struct Reading {
     pub unread: Vec<String>,
 }
 
-/// Reads all files of a backup. Skips repository chunks that this task verified during the last `within`.
+/// Reads all files of a backup. Skips repository chunks that this task verified less than `within` ago.
 pub(crate) async fn read(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
@@ -51,7 +52,8 @@ pub(crate) async fn read(
             match read_file(backup_store, listed, failed, within, throttle).await {
                 Err(why) => reading.unread.push(listed.about(&format!("{why:#}"))),
                 Ok((level, wrong)) => {
-                    // A configuration that this version cannot parse limits the result to `l0`, but is not a failure.
+                    // If this version cannot parse the collection's configuration, the file passes only level `l0`.
+                    // That is not a failure.
                     let level = match (&config, &wrong) {
                         (Err(_), None) => VerificationLevel::L0,
                         _ => level,
@@ -84,15 +86,16 @@ async fn read_file(
     let Some(failed) = failed.filter(|_| finding.1.is_none()) else {
         return Ok(finding);
     };
-    // This task may have verified the corrupt chunk before the failure, and its pack may no longer be marked as
-    // suspect. Only chunks read after the failure prove that the file was repaired.
+    // The file failed verification earlier, and the read above may have skipped the corrupt chunk: this task may have
+    // verified it before the failure, and its pack may no longer be marked as suspect. Only chunks read after the
+    // failure prove that the file was repaired.
     let since = now().map_or(Duration::ZERO, |now| now.since(failed));
     let since = since.saturating_sub(CLOCK_SKEW).min(within);
     check_and_confirm(backup_store, listed, Some(since), throttle).await
 }
 
-/// Checks one file, and confirms a failure with a second read. With `within`, skips the chunks that this task verified
-/// during that time. An error does not mean that the file is corrupt.
+/// Checks one file, and confirms a failure with a second read. If `within` is set, skips the chunks that this task has
+/// verified within that period. An error does not mean that the file is corrupt.
 pub(super) async fn check_and_confirm(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,

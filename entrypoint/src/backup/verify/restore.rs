@@ -45,7 +45,8 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) enum Restored {
     /// The test restore ran, with this result.
     Judged(Comparison),
-    /// The data in the store is missing or does not match the manifest. The caller must confirm that with a read.
+    /// The data in the store is missing or does not match the manifest. The caller must confirm this by reading the
+    /// file again.
     OtherBytes,
 }
 

@@ -13,7 +13,7 @@ use crate::platform::vitals::Process;
 /// The interval at which the memory use of the temporary Qdrant is sampled.
 const SAMPLE: Duration = Duration::from_millis(50);
 
-/// The size of the largest file that this task can test-restore now.
+/// Returns the size of the largest shard file that this task currently has the disk space and memory to test-restore.
 pub(crate) fn here(scratch_folder: &ScratchFolder) -> Result<u64> {
     Ok(room(scratch_folder.free()?, free_memory()?))
 }
@@ -22,8 +22,8 @@ pub(super) fn free_memory() -> Result<u64> {
     memory(Path::new("/")).context("cannot read the amount of free memory")
 }
 
-/// Returns when the process has more than `limit` bytes of anonymous memory. Its mapped files do not
-/// count, because the kernel reclaims them.
+/// Waits until the process uses more than `limit` bytes of anonymous memory. Memory-mapped files do not count, because
+/// the kernel can reclaim their pages.
 ///
 /// # Errors
 /// The process's memory use cannot be read, for example because it has exited.

@@ -1,5 +1,5 @@
-//! The verification scheduler, which runs on the Raft leader's task. It publishes the next verification and the task
-//! that runs it in the node report, and tracks its progress.
+//! The verification scheduler, which runs on the Raft leader. It assigns the next verification to a task, publishes the
+//! assignment in its node report, and tracks the progress.
 //!
 //! All durable state is in the store. When the leader changes, the old leader's assignment disappears, and the task
 //! that was running the verification cancels it.
@@ -39,7 +39,7 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum delay before retrying a test restore that blocks disaster recovery.
 const AWAITED_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The timeout of a verification is this plus the time to read its files at [`BYTES_PER_SECOND`].
+/// The base timeout of a verification. The time needed to read its files at [`BYTES_PER_SECOND`] is added to it.
 const BASE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
@@ -52,7 +52,7 @@ pub(crate) struct VerificationScheduler {
     shared_status: channel::Sender<SharedStatus>,
     leadership: Leadership,
     backups: BackupCatalog,
-    /// The verifications that ended without a result, and when.
+    /// The verifications that ended without a result, each with the time at which it ended.
     tried: BTreeMap<Verification, Instant>,
     assignment: Option<Assignment>,
     /// When the last verification ended, or the scheduler last found that none was due.
@@ -90,7 +90,7 @@ struct Assignment {
 }
 
 impl VerificationScheduler {
-    /// `client` connects to the local Qdrant.
+    /// Creates the scheduler. `client` is the client for the local Qdrant.
     pub(crate) fn new(
         pace: VerificationPace,
         mode: RepairMode,
@@ -154,7 +154,8 @@ impl VerificationScheduler {
         }
         let listed = self.backup_store.backups().await?;
         if listed.is_empty() {
-            // Clear the alarms, because an operator may have deleted the affected backups.
+            // There are no backups, so clear the verification alarms: an operator may have deleted the affected
+            // backups.
             self.shared_status.send_if_modified(|shared_status| {
                 !std::mem::take(&mut shared_status.status.verification.attention).is_empty()
             });
@@ -263,7 +264,7 @@ impl VerificationScheduler {
             return Ok(());
         };
         let peer = assignment.order.peer;
-        // For a briefly unreachable peer, use its last node report.
+        // If the assigned peer is only briefly unreachable, use its last node report.
         let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.ending;
         let details = match leader.peers.get(&peer) {
             _ if us == Some(peer) => Some(&ours),
@@ -351,14 +352,14 @@ impl VerificationScheduler {
         Ok(ClusterIdentity { store, running })
     }
 
-    /// Logs a wait reason if it is new. Rate-limited.
+    /// Logs why verification is waiting, if the reason has changed. Rate-limited.
     fn log_wait(&mut self, what: String) {
         if self.wait_reason.is_news(what.clone()) {
             tracing::info!(event = events::VERIFICATION_WAITS, "{what}");
         }
     }
 
-    /// Publishes the verification ages and alarms in the task's status.
+    /// Updates the task's status with how recently backups were verified, and with any verification alarms.
     fn publish_status(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
         let known = Some(verification_ages(backups, running));
         let failure = alarm(backups, running);
@@ -450,7 +451,7 @@ fn bytes(backups: &[VerifiableBackup], work: &Verification) -> u64 {
     of.map(|file| file.bytes).sum()
 }
 
-/// The alarm text if the newest backup that has been checked failed its verification.
+/// Returns the alarm text if the newest checked backup failed verification.
 fn alarm(backups: &[VerifiableBackup], running: &str) -> Option<String> {
     let checked = backups
         .iter()

@@ -142,7 +142,7 @@ impl Scratch {
             Ok(()) => Ok(scratch),
             Err(why) => {
                 let last_output = scratch.last_lines();
-                // If the directory cannot be removed, the next start reports that.
+                // Ignore a failure to remove the directory: the next start of a temporary Qdrant reports it.
                 let _ = scratch.end().await;
                 Err(other(format!(
                     "the temporary Qdrant used for test restores {why:#}{last_output}"
@@ -269,7 +269,7 @@ fn own_env(
             "QDRANT__STORAGE__PERFORMANCE__OPTIMIZER_CPU_BUDGET",
             text("1"),
         ),
-        // Segments stay on disk, whatever storage type they were saved with.
+        // Keep segments on disk, regardless of their configured storage type.
         ("QDRANT__STORAGE__LOW_MEMORY_MODE", text("no_populate")),
         ("QDRANT__TELEMETRY_DISABLED", text("true")),
         ("QDRANT__LOG_LEVEL", text("WARN")),

@@ -18,7 +18,7 @@ pub(crate) enum ScratchFolderError {
     /// A system call failed.
     #[error("cannot {doing} {path}")]
     Io {
-        /// The operation, as a verb.
+        /// The failed operation, as a verb for the error message.
         doing: &'static str,
         path: PathBuf,
         #[source]
@@ -127,7 +127,7 @@ impl ScratchFolder {
             path: folder.clone(),
             why,
         })?;
-        // Remove the marker file last, so that the directory is still recognised after an interruption.
+        // Remove the marker file last, so that the directory is still recognized after an interruption.
         for entry in fs::read_dir(&folder).at("list", &folder)? {
             let entry = entry.at("list", &folder)?;
             if entry.file_name() != MARK {
@@ -243,7 +243,7 @@ mod tests {
             Err(ScratchFolderError::NotOurs { why: found, .. }) => assert_eq!(found, why),
             other => panic!("{other:?}"),
         };
-        // Files of another program.
+        // The directory contains another program's files.
         fs::create_dir_all(site.folder()).unwrap();
         fs::write(site.folder().join("theirs"), "x").unwrap();
         refused(NotScratch::Unmarked);
@@ -257,7 +257,7 @@ mod tests {
         assert!(site.make().is_err());
         assert!(site.folder().join("theirs").exists());
         fs::remove_dir_all(site.folder()).unwrap();
-        // A symlink to the storage directory, which even holds a marker file.
+        // The scratch directory is a symlink to the storage directory. It is rejected even though it has a marker file.
         let storage = dir.path().join("storage");
         fs::write(storage.join(MARK), SAYS).unwrap();
         symlink(&storage, site.folder()).unwrap();

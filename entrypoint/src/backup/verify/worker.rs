@@ -36,7 +36,8 @@ use crate::store::Created;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(20);
 /// The reported capacity is rounded down to a multiple of this, so that small fluctuations do not change the report.
 const CAPACITY_STEP: u64 = 64 << 20;
-/// Verification records are named by timestamp. If a name is taken, the next second is tried, for this many attempts.
+/// The maximum number of attempts to name a verification record. The name is a timestamp, and if it is taken, the next
+/// second is tried.
 const NAME_ATTEMPTS: u64 = 5;
 
 /// Runs the verifications assigned to this task.
@@ -50,7 +51,7 @@ pub(crate) struct Verifier {
     calls: channel::Receiver<Option<BackupCall>>,
     scratch_folder: ScratchFolder,
     program: Program,
-    /// How long a verified repository chunk may be skipped before it is read again.
+    /// How long after its verification a repository chunk is skipped instead of being read again.
     chunk_again: Duration,
 }
 
@@ -131,7 +132,8 @@ impl Verifier {
                 _ = &mut withdrawn => cancelled(),
             },
             Verification::Restore { .. } => {
-                // The start is not cancellable, because a half-started Qdrant process could not be cleaned up.
+                // Do not cancel the startup of the temporary Qdrant, because a half-started process could not be
+                // cleaned up.
                 let scratch = Scratch::start(&self.scratch_folder, &self.program).await;
                 let scratch = match scratch {
                     Ok(scratch) => scratch,

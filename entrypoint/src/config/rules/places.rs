@@ -8,8 +8,8 @@ use super::{ConfigError, Declared, Rule, vars};
 const CLEARED: &str = "tmp";
 
 pub(super) static RULES: &[Rule] = &[
-    // Qdrant's storage, snapshots and temporary directories must be outside the store, and the store and the snapshots
-    // outside Qdrant's storage. Paths are compared as written; symlinks are not resolved.
+    // Qdrant's storage, snapshots and temporary directories must be outside the store. The store and the snapshots
+    // directory must be outside Qdrant's storage directory. Paths are compared as written; symlinks are not resolved.
     Rule {
         uses: &[
             vars::STORE.name,
@@ -226,7 +226,7 @@ fn is_in(path: Option<&Path>, directory: &Path) -> bool {
 fn inside(path: &Path, directory: &Path) -> bool {
     match (std::path::absolute(path), std::path::absolute(directory)) {
         (Ok(path), Ok(directory)) => plain(&path).starts_with(plain(&directory)),
-        // The path is empty, which is rejected elsewhere, or the working directory does not exist.
+        // Either a path is empty (which is rejected elsewhere) or the working directory does not exist.
         _ => false,
     }
 }

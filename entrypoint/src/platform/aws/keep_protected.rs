@@ -1,8 +1,9 @@
-//! Keeps ECS task protection in the state that the reconcile loop wants: acquires it, renews it after a third of its
+//! Keeps ECS task protection in the state that the reconcile loop requests: acquires it, renews it after a third of its
 //! duration, and releases it.
 //!
-//! This runs in the background because the agent endpoint can take seconds to respond. Expiry is measured on our
-//! monotonic clock from before the confirmed request was sent, so we always assume an earlier expiry than ECS does.
+//! This runs in the background because the agent endpoint can take seconds to respond. The expiry time is calculated on
+//! our monotonic clock, starting just before the successful request was sent, so it is always earlier than the expiry
+//! time in ECS.
 
 use std::time::Duration;
 
@@ -37,11 +38,11 @@ pub(crate) struct ProtectionKeeper {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProtectionState {
-    /// The time until which the task protection that ECS has confirmed is guaranteed to last.
+    /// The earliest time at which the task protection confirmed by ECS can expire.
     until: Option<Instant>,
     /// The number of consecutive failed task protection requests.
     refusals: u32,
-    /// How many of the latest failures in a row were `DEPLOYMENT_BLOCKED`.
+    /// The number of consecutive protection requests that failed with `DEPLOYMENT_BLOCKED`.
     blocked: u32,
     /// The message of the last failure.
     why: String,
@@ -101,7 +102,7 @@ impl ProtectionKeeper {
         }
     }
 
-    /// Sets the desired protection state. The worker wakes up only if it changed.
+    /// Sets the desired protection state. The worker wakes up only if the state has changed.
     pub(crate) fn set_desired(&self, wish: WantedProtection) {
         self.desired.send_if_modified(|old| {
             let new = Some(wish);

@@ -10,7 +10,7 @@ use super::*;
 
 const PROTECT: WantedProtection = WantedProtection::Protect(ProtectionReason::Peer);
 const FREE: WantedProtection = WantedProtection::Free(NoProtectionReason::Drained);
-/// Long enough to cover any backoff.
+/// A wait that is long enough to cover any retry backoff.
 const BACKOFF: Duration = MAX_BACKOFF;
 
 type Answer = Result<(), ProtectionError>;
@@ -160,7 +160,7 @@ async fn protection_is_released_even_if_the_response_was_lost() {
     keeper.set_desired(FREE);
     sleep(BACKOFF).await;
     assert_eq!(script.asked(), [true, false]);
-    // A refused request needs no release.
+    // If ECS refused the protection request, there is nothing to release.
     let (keeper, script) = keep([refused("TASK_NOT_VALID")]);
     keeper.set_desired(PROTECT);
     sleep(Duration::from_secs(1)).await;

@@ -25,7 +25,8 @@ use crate::platform::identity::Identity;
 
 /// The timeout for one request, including a slow DNS lookup.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A real service description, including its last 100 events, takes a few tens of kilobytes.
+/// The size limit for a response. A real service description, including its last 100 events, takes a few tens of
+/// kilobytes.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 const DESCRIBE_SERVICES: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
@@ -44,7 +45,8 @@ pub(crate) struct Api {
     cluster: String,
     service: String,
     task: String,
-    /// The ID of the deployment that launched this task. Set once known, or to `None` if `DescribeTasks` is denied.
+    /// The ID of the deployment that launched this task. It is set after the first successful lookup, or set to `None`
+    /// if `DescribeTasks` is denied.
     deployment: Arc<OnceLock<Option<String>>>,
 }
 

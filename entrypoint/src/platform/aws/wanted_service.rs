@@ -41,7 +41,7 @@ pub(crate) struct Wanted {
 
 #[derive(Clone, Debug)]
 struct CachedResponse {
-    /// The service's desired state. `Err` holds only the desired task count, if the desired revision is unknown.
+    /// The service's desired state. If the desired revision is unknown, this is `Err` with only the desired task count.
     wanted: Result<WantedService, u32>,
     at: Instant,
     /// The poll interval in effect when this response was fetched.

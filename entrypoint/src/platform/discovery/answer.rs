@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 
-/// The result of one DNS lookup. Failures are variants rather than errors, because each one proves something different.
+/// The result of one DNS lookup. Failures are variants rather than errors, because each supports a different
+/// conclusion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The name's addresses, sorted and deduplicated. Cloud Map returns an arbitrary subset of at most 8 registered
@@ -95,8 +96,8 @@ impl Answer {
         for (target, answer) in targets {
             match answer {
                 Self::Addresses(found) => addresses.extend(found),
-                // This includes NXDOMAIN and NODATA: the SRV record shows that a task is registered, but its address
-                // is unknown, because of a concurrent deregistration or negative caching.
+                // NXDOMAIN and NODATA also count as missing targets: the SRV record shows that a task is registered,
+                // but a concurrent deregistration or negative caching hides its address.
                 answer => missing.push((target, answer)),
             }
         }

@@ -1,7 +1,7 @@
 //! Tracks the addresses at which one of this service's tasks was recently alive.
 //!
-//! A record in the store outlives its task, and a copy of the store can be started in another
-//! network. A record alone therefore does not show that its address is still ours.
+//! A record in the store outlives its task, and a copy of the store may be used in another network. A record alone
+//! therefore does not prove that its address still belongs to this service.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,9 +37,9 @@ impl LiveAddresses {
         for (task, member) in members {
             let written = match previous.get(task) {
                 Some(earlier) => earlier != member,
-                // Confirm a new task with an empty disk immediately: probing it without the API key would return 401
-                // and restart the loss timeout. A new record in any other state may appear only because the store is
-                // still being copied.
+                // Confirm the address of a new task with an empty disk immediately, because probing it without the API
+                // key would return 401 and restart the loss timeout. A new record in any other state is no proof of a
+                // live task: it may come from a copy of the store that is still in progress.
                 None => member.state == NodeState::Empty,
             };
             if written {

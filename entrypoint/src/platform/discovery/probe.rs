@@ -1,11 +1,12 @@
-//! Probes an address to find out whether it has an entrypoint that returns a node report, some other live process, or
-//! nothing.
+//! Probes an address to find out what is running there: an entrypoint that returns a node report, some other process,
+//! or nothing.
 //!
-//! Probes have no side effects. An unreadable response never counts as absence: a 401, a malformed body or an open
-//! Qdrant port all show that something is alive. A local failure ([`Probe::Unknown`]) says nothing about the target.
+//! Probes have no side effects. An unreadable response never means that the task is absent: a 401, a malformed body or
+//! an open Qdrant port all show that something is alive. A local failure ([`Probe::Unknown`]) says nothing about the
+//! target.
 //!
-//! An address known only from a stale record ([`Trust::RecordOnly`]) may have been reassigned to anything. It is not
-//! sent the API key, and its response can prove that no task is there ([`Probe::Unrelated`]).
+//! An address known only from a stale record ([`Trust::RecordOnly`]) may have been reassigned to any other host. The
+//! API key is not sent to it, and its response can prove that no task is there ([`Probe::Unrelated`]).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -25,7 +26,7 @@ use planner::records::NodeReport;
 
 use super::node_report;
 
-/// Addresses probed at the same time by [`Prober::probe_all`].
+/// The maximum number of addresses that [`Prober::probe_all`] probes concurrently.
 pub(crate) const CONCURRENT_PROBES: usize = 16;
 
 /// A node report above this size is treated as malformed.
@@ -83,8 +84,8 @@ pub enum Probe {
     Unknown(String),
 }
 
-/// How a connection attempt failed. If the ports differ, the least conclusive failure is reported: timeout, then
-/// unreachable, then refused.
+/// How a connection attempt failed. If the ports fail in different ways, the least conclusive failure is reported:
+/// timeout first, then unreachable, then refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Silence {
     /// The connection was refused: the host is up but nothing is listening.
@@ -129,7 +130,7 @@ pub(crate) struct Prober {
 enum ReportOutcome {
     /// The server responded, which settles the result of the probe.
     Answer(Probe),
-    /// A status that no version of the entrypoint returns for this route.
+    /// The server returned an HTTP status that no version of the entrypoint uses for this route.
     ForeignStatus,
     /// There was no response, for the given one-line reason.
     Nothing(String),
@@ -142,7 +143,8 @@ enum PortAnswer {
     Failed(String),
 }
 
-/// Longer than the reconcile interval of a stable member, so that connections are reused between iterations.
+/// The idle timeout of pooled connections. It exceeds the reconcile interval of a stable member, so that connections
+/// are reused between iterations.
 const KEEP_IDLE: Duration = Duration::from_secs(30);
 
 impl Prober {
@@ -186,7 +188,7 @@ impl Prober {
         })
     }
 
-    /// Whether requests to an address with this trust must omit a configured API key.
+    /// Whether the configured API key must be omitted from requests to an address with this trust level.
     pub(crate) fn withholds_key(&self, trust: Trust) -> bool {
         self.key.is_some() && trust == Trust::RecordOnly
     }
@@ -240,7 +242,8 @@ impl Prober {
             ReportOutcome::Answer(probe) => probe,
             ReportOutcome::Nothing(why) => self.without_report(&why, port_answers),
             ReportOutcome::ForeignStatus => {
-                // A task behind a proxy or with a different control port would still have Qdrant's ports open.
+                // Check Qdrant's ports too: they would still be open on a task that is behind a proxy or uses a
+                // different control port.
                 let [_control, qdrant_ports @ ..] = port_answers;
                 match self.without_report(
                     "the server on its control port is not an entrypoint",
@@ -343,7 +346,8 @@ impl Prober {
         }
     }
 
-    /// Classifies an address that returned no node report, for the reason `why`, by the state of its ports.
+    /// Classifies an address that returned no node report, based on the state of its ports. `why` is the reason that
+    /// the request failed.
     fn without_report(
         &self,
         why: &str,

@@ -9,9 +9,9 @@ use super::*;
 use planner::records::NodeState;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// For tests that expect a response. It never elapses, even on a busy machine.
+/// The timeout for tests that expect a response. It is long enough never to elapse, even on a busy machine.
 const LONG_TIMEOUT: Duration = Duration::from_secs(10);
-/// For tests that wait for the timeout to elapse.
+/// The timeout for tests that expect a probe to time out.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 const HELLO: &str = r#"{"format":1,"service":"vectors","store_id":null,"task":"t","aside":false,"peers":[],
     "uri":"http://127.0.0.1:6335/","state":"empty","generation":null}"#;

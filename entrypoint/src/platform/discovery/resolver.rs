@@ -19,7 +19,7 @@ use super::DiscoveryError;
 use super::answer::{Answer, list};
 use crate::config::{Config, DnsType};
 
-/// SRV targets resolved at the same time.
+/// The maximum number of SRV targets that are resolved concurrently.
 const CONCURRENT_TARGETS: usize = 16;
 
 /// The number of retries of a failed DNS query, all within the same timeout. They cover a transient SERVFAIL; the

@@ -1,5 +1,5 @@
-//! Reads part of Qdrant's `raft_state.json`. Only two things in it are ever modified: the term, and the address of a
-//! cluster's only peer.
+//! Reads part of Qdrant's `raft_state.json`. Only two values in it are ever modified: the term, and the peer's address
+//! in a single-peer cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -179,7 +179,7 @@ mod tests {
             follow_address(dir.path(), new).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
-        // A peer with TLS could not communicate with peers that do not use it.
+        // Enabling TLS is rejected, because this peer could not communicate with the peers that do not use it.
         std::fs::write(&path, state("[7,8]", other)).unwrap();
         let why = follow_address(dir.path(), "https://10.0.0.1:6335").unwrap_err();
         assert!(matches!(why, DiskError::Mixed { .. }), "{why}");

@@ -1,4 +1,4 @@
-//! Tests observing, labeling and freeing the task's disk, including the cases where freeing is refused.
+//! Tests reading, labeling and clearing the task's disk, including the cases where clearing is refused.
 
 use super::*;
 use planner::ids::{GenerationId, PeerId, StoreId};
@@ -194,7 +194,8 @@ fn a_failed_quarantine_is_not_turned_into_a_discard() {
 #[test]
 fn a_mount_among_qdrants_files_is_not_touched() {
     let (_dir, disk) = with_data();
-    // Use `/` to avoid mounting anything: /proc is a separate file system inside it.
+    // Use `/` as the storage directory: it already contains another file system (/proc), so the test need not mount
+    // one.
     let other = Disk {
         storage: PathBuf::from("/"),
         last_raft: Default::default(),
@@ -247,7 +248,7 @@ async fn two_tasks_never_run_on_one_disk() {
         "{why}"
     );
     drop(first);
-    // A child that another test has just forked shares the lock until it executes its program.
+    // Use a long timeout: a child process that another test has just forked shares the lock until it calls exec.
     disk.lock("two", Duration::from_secs(30)).await.unwrap();
     assert_eq!(disk.observe().unwrap(), View::EMPTY);
 }

@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before the first retry. It doubles with each further retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Retries slow down to this interval, because the endpoint is rate limited.
+/// The maximum delay between retries. Backoff is needed because the endpoint is rate limited.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Retries until `read` accepts the response, a permanent error occurs, or `limit` elapses.

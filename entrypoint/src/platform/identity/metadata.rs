@@ -130,8 +130,8 @@ impl TaskMetadata {
         u64::try_from(created.as_millisecond()).ok()
     }
 
-    /// The addresses of this process's container. If all containers share their addresses, as in `awsvpc` network
-    /// mode, any of them is used.
+    /// The addresses of this process's container. If all containers have the same addresses, as in `awsvpc` network
+    /// mode, any container's entry is used.
     pub(crate) fn own_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
         let own = self.own().ok_or(MetadataError::Incomplete {
             what: "address for this container",

@@ -36,7 +36,8 @@ pub(crate) struct Identity {
     pub revision: Option<String>,
     /// When ECS created the task, in Unix milliseconds by ECS's clock.
     pub created: Option<u64>,
-    /// The name that identifies the cluster's service: from the configuration, else from ECS, else the default.
+    /// The service name that identifies the cluster. It comes from the configuration, from ECS or from the default, in
+    /// that order.
     pub service: String,
     /// The actual ECS service name, ignoring overrides. `None` if the task is not part of a service.
     pub ecs_service: Option<String>,
@@ -55,7 +56,7 @@ pub(crate) enum IdentitySource {
     Metadata,
     /// `ENTRYPOINT_ADDRESS`.
     Environment,
-    /// The only network interface.
+    /// The address of the only network interface.
     Interface,
     /// The local address that appears in the service's DNS records, if there are several interfaces.
     Dns,
@@ -84,7 +85,7 @@ pub(crate) enum IdentityError {
 pub(crate) struct Machine {
     /// Every network interface that is up, once for each of its addresses.
     pub interfaces: Vec<Interface>,
-    /// The host name, if it can be a task id.
+    /// The host name, if it is a valid task ID.
     pub hostname: Option<Name>,
 }
 

@@ -64,7 +64,8 @@ impl Authority {
     }
 }
 
-/// The CA's certificate parameters. They must be identical whenever the CA signs, so that the issuer name matches.
+/// The CA's certificate parameters. They must be the same every time the CA signs a certificate, so that the issuer
+/// name matches.
 fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     let subject = &mut params.distinguished_name;
@@ -92,7 +93,8 @@ impl CertificateDir {
         }
     }
 
-    /// The CA that signed the local certificate. `None` if it is missing or unreadable, so that it is regenerated.
+    /// Returns the CA that signed the local certificate, or `None` if its file is missing or unreadable. The caller
+    /// then generates a new CA.
     pub(super) fn authority(&self) -> Option<Authority> {
         let text = fs::read(self.0.join(Self::AUTHORITY)).ok()?;
         serde_json::from_slice(&text).ok()

@@ -82,7 +82,7 @@ async fn only_tasks_that_share_a_store_trust_each_other() {
     let two = service.task("two", "10.0.0.2").await;
     let at = serve(&one).await;
     assert_eq!(ask("https", at, Some(two.client())).await, "ready");
-    // Plain HTTP also works, as a load balancer's health check needs.
+    // Plain HTTP also works, because load balancer health checks need it.
     assert_eq!(ask("http", at, None).await, "ready");
     let stranger = Service::new().task("x", "127.0.0.1").await;
     for tls in [None, Some(stranger.client())] {

@@ -93,7 +93,7 @@ impl Disks {
     }
 }
 
-/// Measures the file system of the nearest existing ancestor, where `path` will be once it is created.
+/// Measures the file system that contains `path`. If `path` does not exist yet, uses its nearest existing ancestor.
 fn space(path: &Path) -> Option<Disk> {
     let existing = path.ancestors().find(|path| path.exists())?;
     let stat = statvfs(existing).ok()?;

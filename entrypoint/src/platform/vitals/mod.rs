@@ -174,7 +174,8 @@ fn unreclaimable(memory: &Memory) -> Option<Level> {
     })
 }
 
-/// Qdrant's temporary directory: the user's setting, else the entrypoint's default, else the storage directory.
+/// Returns Qdrant's temporary directory: the user's setting, the entrypoint's default or the storage directory, in that
+/// order.
 fn temporary(config: &Config) -> PathBuf {
     let mut ours = config.qdrant_env_overrides().iter();
     let ours = ours.find(|(name, _)| *name == "QDRANT__STORAGE__TEMP_PATH");

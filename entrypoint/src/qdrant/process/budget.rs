@@ -12,9 +12,9 @@ pub(crate) const DRAIN: Duration = Duration::from_secs(32);
 /// The time reserved for Qdrant to close its shards after SIGINT (0.3 s measured with small shards).
 pub(crate) const END: Duration = Duration::from_secs(10);
 
-/// The time from SIGTERM to the orchestrator's SIGKILL, in three parts: *linger*, in which Qdrant keeps serving clients
-/// that still have its address; Qdrant's grace period; and a final *margin*, in which the entrypoint kills Qdrant if
-/// necessary and exits with its code.
+/// The time from SIGTERM to the orchestrator's SIGKILL, in three parts: the *linger* time, in which Qdrant keeps
+/// serving clients that still have its address; Qdrant's grace period; and a final *margin*, in which the entrypoint
+/// kills Qdrant if necessary and exits with Qdrant's exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopBudget {
     timeout: Duration,
@@ -22,7 +22,7 @@ pub struct StopBudget {
     linger: Duration,
 }
 
-/// The linger time and the margin use up the whole stop timeout.
+/// The error returned when the linger time and the margin together use up the whole stop timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "stop timeout {timeout:?} leaves Qdrant no time to exit: margin {margin:?} and linger {linger:?} use all \
@@ -68,16 +68,17 @@ impl StopBudget {
         self.timeout.saturating_sub(self.margin)
     }
 
-    /// How much longer to keep serving, `elapsed` after SIGTERM.
+    /// How much longer Qdrant should keep serving. `elapsed` is the time since SIGTERM.
     #[must_use]
     pub fn linger_left(&self, elapsed: Duration) -> Duration {
         self.linger.saturating_sub(elapsed)
     }
 
-    /// Chooses the signal for Qdrant, `elapsed` after SIGTERM. SIGTERM drains client connections, and is used if there
-    /// is time for that. After SIGINT, Qdrant drops them, closes its shards cleanly and exits within a second, which is
-    /// better than being killed. Acknowledged writes are on disk either way (conformance test
-    /// `sigint_under_load_loses_nothing`).
+    /// Chooses the signal that stops Qdrant. `elapsed` is the time since the entrypoint received SIGTERM.
+    ///
+    /// SIGTERM drains client connections, and is used if there is enough time. On SIGINT, Qdrant drops the connections,
+    /// closes its shards cleanly and exits within a second, which is better than being killed. Acknowledged writes are
+    /// on disk either way (conformance test `sigint_under_load_loses_nothing`).
     #[must_use]
     pub fn signal(&self, elapsed: Duration) -> Signal {
         if self.grace(elapsed) >= DRAIN {
@@ -87,8 +88,8 @@ impl StopBudget {
         }
     }
 
-    /// The time left for handing replicas over to other tasks, `elapsed` after SIGTERM. A third of the budget, at most
-    /// [`END`], is reserved for Qdrant's exit.
+    /// The time left for handing replicas over to other tasks. `elapsed` is the time since SIGTERM. A third of the
+    /// budget, at most [`END`], is reserved for Qdrant's exit.
     #[must_use]
     pub fn hand_over_left(&self, elapsed: Duration) -> Duration {
         let kill = self.kill_after();
@@ -96,16 +97,17 @@ impl StopBudget {
             .saturating_sub(elapsed)
     }
 
-    /// How much longer this peer stays in Raft, `elapsed` after SIGTERM; once it has left, its clients get errors. Half
-    /// of the handover time is reserved for leaving Raft, so that the cluster need not wait to declare the peer dead.
+    /// How much longer this peer stays in the Raft cluster; once it has left, its clients get errors. `elapsed` is the
+    /// time since SIGTERM. Half of the handover time is reserved for leaving, so that the cluster does not have to wait
+    /// until it can declare the peer dead.
     #[must_use]
     pub fn in_raft_left(&self, elapsed: Duration) -> Duration {
         let most = self.hand_over_left(Duration::ZERO) / 2;
         self.linger.min(most).saturating_sub(elapsed)
     }
 
-    /// The grace period for [`Child::stop`](super::Child::stop), `elapsed` after SIGTERM. Zero once the deadline has
-    /// passed.
+    /// The grace period for [`Child::stop`](super::Child::stop), or zero once the deadline has passed. `elapsed` is the
+    /// time since SIGTERM.
     #[must_use]
     pub fn grace(&self, elapsed: Duration) -> Duration {
         self.kill_after().saturating_sub(elapsed)

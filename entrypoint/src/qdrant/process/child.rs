@@ -1,5 +1,5 @@
-//! A child process and the thread that is its parent. The thread forks, waits, kills the rest of the process group,
-//! reaps and then publishes the exit, in that order. Signals are only sent to a child that is not reaped yet.
+//! A child process and its parent thread. The thread forks the child, waits for it, kills the rest of its process
+//! group, reaps it and then publishes the exit status. Signals are sent only to a child that has not been reaped yet.
 
 use super::{
     error::SpawnError,
@@ -98,7 +98,7 @@ impl Child {
         self.shared.started.elapsed()
     }
 
-    /// The child's exit, if it has exited.
+    /// Returns how the child exited, or `None` if it is still running.
     #[must_use]
     pub fn exited(&self) -> Option<Exit> {
         self.exit.borrow().clone()
@@ -141,8 +141,9 @@ impl Child {
         true
     }
 
-    /// Sends `signal` and waits for the exit. After `grace`, kills the process group and waits again, which takes long
-    /// only if the process is stuck in the kernel. With concurrent calls, the shortest grace period applies.
+    /// Sends `signal` and waits for the child to exit. After `grace`, kills the process group and waits again; that
+    /// wait is long only if the process is stuck in the kernel. With concurrent calls, the shortest grace period
+    /// applies.
     pub async fn stop(&self, signal: Signal, grace: Duration) -> Stopped {
         // If the signal cannot be sent, SIGKILL still follows after the grace period.
         let _ = self.signal(signal);

@@ -6,7 +6,7 @@
 //! * [`spawn`] gives each child a dedicated thread that forks it and waits for it. `PR_SET_PDEATHSIG` is tied to the
 //!   parent *thread*, so the child dies with the entrypoint regardless of how the async runtime manages its threads.
 //! * Only that thread reaps the child. [`Reaper`], which reaps orphans when running as PID 1, skips it.
-//! * Signalling and reaping take the same lock, so a signal can never hit a reused pid.
+//! * Signaling and reaping take the same lock, so a signal can never hit a reused pid.
 
 mod budget;
 mod child;

@@ -65,11 +65,11 @@ pub struct Reaper {
 }
 
 impl Reaper {
-    /// Returns a reaper if this process is PID 1. Otherwise returns `None`, because the real PID 1 (from ECS's
-    /// `initProcessEnabled`, or the host's) reaps orphans.
+    /// Returns a reaper if this process is PID 1. Otherwise returns `None`, because the real PID 1 (the host's init, or
+    /// the one that ECS adds for `initProcessEnabled`) reaps orphans. Needs a tokio runtime with signals.
     ///
     /// # Errors
-    /// The handler for SIGCHLD could not be installed. Needs a tokio runtime with signals.
+    /// The handler for SIGCHLD could not be installed.
     pub fn if_pid_one() -> io::Result<Option<Self>> {
         if std::process::id() == 1 {
             Self::install().map(Some)

@@ -23,7 +23,7 @@ use tokio::{
     sync::mpsc,
 };
 
-/// Qdrant's flags that are also environment variables (main.rs:77-89 of v1.19.0).
+/// The environment variables that Qdrant accepts in place of command line flags (main.rs:77-89 of v1.19.0).
 const VARIABLES: [&str; 2] = ["QDRANT_URI", "QDRANT_BOOTSTRAP"];
 /// The program names that a command line for the official image uses to start Qdrant.
 const PROGRAMS: [&str; 2] = ["qdrant", "entrypoint.sh"];

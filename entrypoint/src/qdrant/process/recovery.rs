@@ -80,7 +80,7 @@ impl Recovery {
     }
 
     /// Decides whether to restart in recovery mode. `stopping` means that a shutdown was requested (the official script
-    /// restarts even then), and `rerun` that Qdrant was already in recovery mode.
+    /// restarts even then). `rerun` means that Qdrant was already in recovery mode.
     #[must_use]
     pub fn decide(
         &self,
