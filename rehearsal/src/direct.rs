@@ -349,7 +349,7 @@ fn points(ids: Range<u64>, weight: Weight) -> String {
 struct Random(u64);
 
 impl Random {
-    /// Appends `left` random digits to `text`.
+    /// Appends random digits to `text`; `left` is the number of digits.
     fn digits(&mut self, text: &mut String, mut left: usize) {
         while left > 0 {
             self.0 ^= self.0 << 13;

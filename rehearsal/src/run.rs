@@ -82,8 +82,8 @@ pub(crate) async fn scenario(
     reports
 }
 
-/// Selects the case named `only`, or all cases. With a template, selects just one, preferably one with the template's
-/// deployment settings: the other cases vary settings that the template overrides.
+/// Selects the case named `only`, or all cases. When a deployment template is under test, selects a single case,
+/// preferably one with the same deployment settings, because the template overrides the settings that the cases vary.
 fn chosen<'s>(
     plan: &Plan,
     scenario: &'s Scenario,
@@ -226,7 +226,8 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
                 return report;
             }
         };
-        // With a template's production timeouts, detecting a total loss takes minutes, so skip the metric check.
+        // With a deployment template's production timeouts, detecting a total loss takes minutes, so skip the check
+        // that the fault shows in the metrics.
         let sign = visible::sign_of(scenario.name, case.name).filter(|_| plan.template.is_none());
         let missed = play(&world, case, sign).await;
         if missed && try_number < TRIES {

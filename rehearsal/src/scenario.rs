@@ -18,7 +18,7 @@ pub(crate) struct Scenario {
     pub name: &'static str,
     /// What the scenario tests, in one line.
     pub about: &'static str,
-    /// Most scenarios have a single, unnamed case.
+    /// The scenario's cases. Most scenarios have a single, unnamed case.
     pub cases: &'static [Case],
 }
 
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Case {
 pub(crate) struct Setup {
     /// The cluster size that every task is configured with.
     pub size: usize,
-    /// The case is skipped at smaller cluster sizes.
+    /// The minimum cluster size. The case is skipped on smaller clusters.
     pub at_least: usize,
     /// Exceptions to the invariants that this case permits.
     pub allowed: Allowed,
@@ -64,7 +64,7 @@ pub(crate) struct Setup {
     pub least: usize,
     /// Whether the case requires a real Qdrant.
     pub real: bool,
-    /// Whether the case requires behaviour that only the stand-in can simulate.
+    /// Whether the case requires behavior that only the stand-in can simulate.
     pub standin: bool,
     /// External programs that must be on `PATH`.
     pub programs: &'static [&'static str],

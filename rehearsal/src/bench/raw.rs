@@ -25,13 +25,13 @@ pub(crate) struct Raw {
     pub replacement_voter_s: f64,
 }
 
-/// One Qdrant process without an entrypoint.
+/// A Qdrant process that runs without the entrypoint.
 pub(super) struct Node {
     pub(super) address: Ipv4Addr,
     pub(super) process: Spawned,
 }
 
-/// A cluster of Qdrant processes without entrypoints.
+/// A cluster of Qdrant processes that run without the entrypoint.
 pub(crate) struct Bench<'a> {
     qdrant: &'a Qdrant,
     folder: TempDir,
@@ -54,7 +54,7 @@ impl Drop for Bench<'_> {
     }
 }
 
-/// Times the formation of a cluster of `size` Qdrants without entrypoints, and the replacement of its last node.
+/// Measures how long `size` plain Qdrant nodes take to form a cluster, and how long it takes to replace the last one.
 ///
 /// # Errors
 /// When a Qdrant exits or a step takes longer than a minute.
@@ -238,7 +238,7 @@ impl<'a> Bench<'a> {
             .all(|ready| ready)
     }
 
-    /// Polls until `good` holds, for at most a minute.
+    /// Polls until the condition `good` is true, for at most a minute.
     pub(super) async fn until(&self, what: &str, good: impl AsyncFn(&Self) -> bool) -> Result<()> {
         let limit = Instant::now() + Duration::from_secs(60);
         while !good(self).await {

@@ -177,7 +177,8 @@ async fn measure_entrypoint(plan: &Plan, tasks: usize) -> Result<(Times, Times)>
     let leader = world.leader().map_err(broken)?;
     operator.load(&leader.address.to_string()).await?;
     operator.settled(&hosts(&world.ecs.running())).await?;
-    // From here on only the benchmark's client polls, so that both variants are under the same load.
+    // Stop the observer: with only the benchmark's client polling, the entrypoint and the baseline are under the same
+    // load.
     let follower = world
         .ecs
         .running()
@@ -216,7 +217,7 @@ fn hosts(tasks: &[Arc<Task>]) -> Vec<String> {
     tasks.iter().map(|task| task.address.to_string()).collect()
 }
 
-/// The scripted baseline for [`measure_entrypoint`].
+/// Measures the same repairs as [`measure_entrypoint`], performed by a script instead of the entrypoint.
 async fn measure_baseline(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
     let mut bench = Bench::new(&plan.qdrant, plan.zones)?;
     let first = bench.form(tasks).await?.to_string();
@@ -290,7 +291,7 @@ async fn kill_and_repair_manually(
     })
 }
 
-/// Performs the baseline's repair steps, and monitors progress in both variants.
+/// The benchmark's client. It performs the baseline's repair steps and monitors the progress of every repair.
 struct Operator {
     client: reqwest::Client,
     patient: reqwest::Client,
@@ -373,7 +374,7 @@ impl Operator {
         self.leader_but(hosts, 0).await
     }
 
-    /// Waits until one of `hosts` reports itself as leader, and returns its address.
+    /// Waits until one of `hosts`, other than the peer `dead`, reports itself as leader, and returns its address.
     async fn leader_but(&self, hosts: &[String], dead: u64) -> Result<String> {
         let limit = Instant::now() + LIMIT;
         while Instant::now() < limit {

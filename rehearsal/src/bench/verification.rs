@@ -1,5 +1,5 @@
-//! `bench-verification`: search latency while replicas are compared continuously, against the same cluster with the
-//! controller paused, which stops the comparison. Measurement windows alternate between the two.
+//! `bench-verification`: measures how continuous replica comparison affects search latency. The baseline is the same
+//! cluster with the controller paused, which stops the comparison. Measurement windows alternate between the two.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -23,8 +23,8 @@ const TASKS: usize = 3;
 const SEARCHES: u32 = 2000;
 /// Searches are open-loop: they start at this interval, and latency counts from the scheduled start.
 const SPACING: Duration = Duration::from_millis(10);
-/// Unmeasured searches before each measurement window, while the controller's pause takes effect or the comparison's
-/// rate limiter uses up its burst.
+/// Number of warm-up searches before each measurement window. They allow time for the controller to pause, or for the
+/// replica comparison to use up its rate limiter's burst.
 const WARM_UP: u32 = 500;
 
 /// Prints the p50 and p99 search latency of each run with and without replica comparison, and the median ratios.
@@ -126,8 +126,8 @@ async fn measure(world: &World, runs: usize, amount: Amount) -> Result<()> {
     Ok(())
 }
 
-/// Returns the sorted latencies in milliseconds. The collection has no HNSW graph, so each search scores 1000
-/// points, about as many as a search in a graph does.
+/// Runs `count` searches and returns their sorted latencies in milliseconds. The collection has no HNSW graph, so a
+/// filter limits each search to 1000 points, about as many as an HNSW search scores.
 async fn search(direct: &Direct, hosts: &[String], amount: Amount, count: u32) -> Result<Vec<f64>> {
     let among: Vec<u64> = (0..1000).map(|nth| nth * amount.points / 1000).collect();
     let query =

@@ -1,4 +1,5 @@
-//! `bench-writes`: the write latency that our patches add, against the same Qdrant without them (`QDRANT_BIN_PLAIN`).
+//! `bench-writes`: measures the write latency that our patches add, compared with unpatched Qdrant
+//! (`QDRANT_BIN_PLAIN`).
 
 use std::process::ExitCode;
 use std::time::Instant;

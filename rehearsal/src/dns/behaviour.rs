@@ -1,4 +1,4 @@
-//! The settings and counters of a DNS view: one simulated resolver with its own behaviour and caches.
+//! The settings and counters of a DNS view: one simulated resolver with its own behavior and caches.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ pub enum Mode {
     Normal,
     /// Keeps answering with the DNS records that were visible when this mode was set.
     Stale,
-    /// NOERROR without any record.
+    /// Answers every query with NOERROR and no records.
     Empty,
     /// Answers every query with NXDOMAIN.
     NxDomain,
@@ -40,7 +40,7 @@ pub enum Scope {
     View,
 }
 
-/// The behaviour of one simulated DNS resolver (a view). Every field may be changed at any time.
+/// The behavior of one simulated DNS resolver (a view). Every field may be changed at any time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Behaviour {
     /// How the resolver responds to queries.
@@ -70,7 +70,8 @@ pub struct Behaviour {
 }
 
 impl Default for Behaviour {
-    /// Cloud Map as deployed, without delays: 8 answers, a TTL of 10 s, a negative TTL of 5 s, no caching.
+    /// The settings of a deployed Cloud Map service, but without delays or caching: at most 8 records per answer, a TTL
+    /// of 10 s and a negative TTL of 5 s.
     fn default() -> Self {
         Self {
             mode: Mode::Normal,

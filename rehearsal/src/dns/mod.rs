@@ -5,7 +5,7 @@
 //!   starts and [`Registry::deregister`] when it stops, and changes the [`Behaviour`] at any moment.
 //!   Clones share one state.
 //! - [`Server`] answers on one loopback address, by UDP and TCP. Several servers may share a
-//!   registry, one per Availability Zone for instance: each is a *view* with its own behaviour and
+//!   registry, one per Availability Zone for instance: each is a *view* with its own behavior and
 //!   its own caches, as each zone has its own resolver in a VPC.
 //!
 //! ```no_run

@@ -73,18 +73,18 @@ impl Registry {
         self.zone().registered()
     }
 
-    /// Changes the behaviour of all existing and future DNS views (resolvers). The closure runs once per view and must
+    /// Changes the behavior of all existing and future DNS views (resolvers). The closure runs once per view and must
     /// not call this registry.
     pub fn change(&self, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change(self.now(), &mut change);
     }
 
-    /// Changes the behaviour of one DNS view (resolver), even if it has no server yet.
+    /// Changes the behavior of one DNS view (resolver), even if it has no server yet.
     pub fn change_view(&self, view: &str, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change_view(view, self.now(), &mut change);
     }
 
-    /// The current behaviour of the named DNS view (resolver).
+    /// The current behavior of the named DNS view (resolver).
     pub fn behaviour(&self, view: &str) -> Behaviour {
         self.zone().behaviour(view).clone()
     }

@@ -25,13 +25,13 @@ use super::zone::{Kind, Question, Reply};
 /// Idle timeout of a TCP connection.
 const TCP_IDLE: Duration = Duration::from_secs(5);
 
-/// Answers waiting to be written per TCP connection.
+/// Maximum number of queued responses per TCP connection.
 const TCP_BUFFER: usize = 16;
 
-/// Attempts to find an ephemeral port that is free for both UDP and TCP.
+/// Number of attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_TRIES: u32 = 20;
 
-/// Largest answer by UDP for clients that allow more than 512 bytes (DNS flag day 2020).
+/// Maximum UDP response size for clients that accept more than 512 bytes (DNS Flag Day 2020).
 const UDP_PAYLOAD: u16 = 1232;
 
 /// Why a DNS server could not start.
@@ -176,7 +176,8 @@ impl Handler {
                 .iter()
                 .map(|task| {
                     let target = self.registry.service().prepend_label(task.as_str())?;
-                    // Cloud Map writes priority 1 and weight 1 (AWS: Cloud Map API DnsRecord).
+                    // Cloud Map's SRV records have priority 1 and weight 1 (see `DnsRecord` in the Cloud Map API
+                    // reference).
                     let srv = SRV::new(1, 1, self.registry.port(), target);
                     Ok(record(asked, behaviour.ttl, RData::SRV(srv)))
                 })

@@ -1,4 +1,4 @@
-//! Computes DNS answers from the registrations, the behaviour and the time. It uses no sockets or clock: times are
+//! Computes DNS answers from the registrations, the behavior and the time. It uses no sockets or clock: times are
 //! durations since the registry was created.
 
 use std::collections::{BTreeMap, HashMap};
@@ -34,7 +34,7 @@ pub(super) struct Question {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reply {
     Addresses(Vec<IpAddr>),
-    /// An SRV answer: the ids of the tasks whose names `<task>.<service>` are its targets.
+    /// An SRV answer, as a list of task ids. Each record's target is `<task>.<service>`.
     Targets(Vec<String>),
     NoRecords,
     NxDomain,
@@ -58,7 +58,7 @@ struct CacheKey {
     kind: Kind,
 }
 
-/// A resolver's behaviour, and the time at which it entered [`Mode::Stale`].
+/// A resolver's behavior, and the time at which it entered [`Mode::Stale`].
 #[derive(Clone, Default)]
 struct Setting {
     behaviour: Behaviour,
@@ -114,7 +114,7 @@ impl Zone {
         });
     }
 
-    /// Returns whether the task was registered.
+    /// Deregisters a task. Returns false if it was not registered.
     pub fn deregister(&mut self, task: &str, at: Duration) -> bool {
         let mut found = false;
         for entry in &mut self.entries {
@@ -135,7 +135,7 @@ impl Zone {
             .collect()
     }
 
-    /// Changes the behaviour of all existing and future DNS views.
+    /// Changes the behavior of all existing and future DNS views.
     pub fn change(&mut self, at: Duration, change: &mut dyn FnMut(&mut Behaviour)) {
         self.setting.change(at, change);
         for view in self.views.values_mut() {
@@ -292,7 +292,7 @@ impl Zone {
     }
 }
 
-/// Up to `most` distinct addresses of the queried family.
+/// Returns the distinct addresses of the queried IP version, limited to `most` entries.
 fn addresses(visible: Vec<(String, IpAddr)>, kind: Kind, most: usize) -> Reply {
     let mut found = Vec::new();
     for (_, address) in visible {

@@ -35,7 +35,7 @@ pub(crate) enum Mode {
     /// Every request gets this status code: 400, 403 or 500.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests set it"))]
     Answers(u16),
-    /// Every request to protect is refused with `DEPLOYMENT_BLOCKED`.
+    /// Every request to enable protection is refused with `DEPLOYMENT_BLOCKED`.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests set it"))]
     Blocked,
 }
@@ -120,7 +120,7 @@ impl Agent {
         enabled.then(|| format!("http://{}/api/{id}", self.at))
     }
 
-    /// Brings the expiry of every active protection forward by `time`.
+    /// Simulates the passage of `time` by making every active protection expire that much earlier.
     pub(crate) fn skip(&self, time: Duration) {
         let now = Instant::now();
         for until in lock(&self.shared.protected).values_mut() {

@@ -61,13 +61,13 @@ pub(crate) struct Deployment {
 pub(crate) struct Description {
     /// The service name, which is also the task definition family.
     pub service: String,
-    /// `ACTIVE`; once the service is deleted `DRAINING`, and `INACTIVE` when all its tasks are stopping.
+    /// The service status: `ACTIVE`, then `DRAINING` after deletion, then `INACTIVE` once all its tasks are stopping.
     pub status: &'static str,
     /// The service's `desiredCount`.
     pub desired: usize,
     /// The service's `minimumHealthyPercent` and `maximumPercent`.
     pub percent: Percent,
-    /// The primary deployment comes first.
+    /// The service's deployments, with the primary deployment first.
     pub deployments: Vec<Deployment>,
 }
 
@@ -82,7 +82,7 @@ struct Shared {
     described: Mutex<Option<Description>>,
     /// The deployment of each task, by its ARN.
     launched: Mutex<HashMap<String, u32>>,
-    /// `None` means that the task role lacks `ecs:StopTask`.
+    /// The handler for `StopTask`, or `None` if the task role lacks the `ecs:StopTask` permission.
     stop_task: Mutex<Option<StopTask>>,
 }
 

@@ -74,8 +74,8 @@ impl Cut {
             format!("meta skgid {{ {groups} }}"),
             "meta skgid 0-4294967295",
         );
-        // The last rule drops packets that the kernel still sends for closed sockets, which have no group id. For tasks
-        // that are not isolated, that rule only drops the final packets of closed connections.
+        // The last rule drops packets that the kernel sends for closed sockets, because those packets have no group id.
+        // Tasks that are not isolated lose only the final packets of their closed connections.
         nft(&format!(
             "table ip {table} {{\nchain cut {{\ntype filter hook output priority 0; policy accept;\n\
              ip daddr {{ {addresses} }} {theirs} accept\n\
@@ -164,7 +164,7 @@ mod tests {
         let asks = |from, to| connects(from, to, 20.0);
         let blocked = |from, to| !connects(from, to, 0.5);
         assert!(asks(0, 2) && asks(2, 0));
-        // On a connection opened before the partition, data sent during it must not arrive, even after a close.
+        // Data sent during the partition on an existing connection must not arrive, even after the sender closes it.
         let to = servers[2].local_addr().unwrap();
         let (ip, port) = (to.ip(), to.port());
         let script = format!(

@@ -1,13 +1,13 @@
 //! The ECS service scheduler's next step, as a pure, deterministic function of the service's state.
 //!
-//! Based on the ECS Developer Guide: deployment-type-ecs (the percentages and their rounding, unhealthy
-//! tasks keep their revision), ecs_services (unhealthy tasks, surplus tasks at random),
-//! service-rebalancing, task-scale-in-protection, task-maintenance (a replacement runs, and need not be healthy,
-//! before a retired task is stopped).
+//! Based on these pages of the ECS Developer Guide: deployment-type-ecs (how the percentages are rounded; an unhealthy
+//! task is replaced with the same revision), ecs_services (unhealthy tasks; surplus tasks are stopped at random),
+//! service-rebalancing, task-scale-in-protection, and task-maintenance (a replacement must be running, but need not be
+//! healthy, before a retired task is stopped).
 //!
-//! Where the guide is unspecific, this assumes the worst case: a stopping task frees its slot immediately, scale-in
+//! Where the guide is unclear, this assumes the worst case: a stopping task frees its slot immediately, scale-in
 //! protection covers neither unhealthy nor retired tasks, and protection is refused as soon as more tasks than desired
-//! would be protected. Launch throttling is not modelled.
+//! would be protected. Launch throttling is not modeled.
 
 use std::collections::BTreeMap;
 
@@ -51,11 +51,11 @@ pub(crate) enum Health {
     Pending,
     /// Counts towards the deployment's healthy tasks.
     Healthy,
-    /// The task fails a health check after its grace period, so ECS replaces it.
+    /// The task has failed a health check after its grace period, so ECS replaces it.
     Unhealthy,
 }
 
-/// A task that has not exited and is not being stopped.
+/// The scheduler's view of a task that has not exited and is not being stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub task: usize,
@@ -74,9 +74,9 @@ pub(crate) struct Seen {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     pub tasks: Vec<Seen>,
-    /// The deployment of each task that began stopping or exited so recently that it still occupies a slot.
+    /// The deployment numbers of tasks that recently began stopping or exited, and still count toward `maximumPercent`.
     pub leaving: Vec<u32>,
-    /// The deployment of each failed task that awaits replacement, excluding the primary deployment.
+    /// The deployment numbers of failed tasks that await replacement. Tasks of the primary deployment are not listed.
     pub owed: Vec<u32>,
     /// Zones that currently accept new tasks.
     pub zones: Vec<usize>,
@@ -136,7 +136,7 @@ pub(crate) fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
         })
 }
 
-/// Whether only scale-in protection keeps the scheduler from stopping a task.
+/// Whether scale-in protection is the only thing that keeps the scheduler from stopping a task.
 pub(crate) fn blocked(service: &Service, snapshot: &Snapshot) -> bool {
     if matches!(next(service, snapshot), Some(Step::Stop { .. })) {
         return false;
@@ -186,8 +186,8 @@ impl<'a> Planner<'a> {
         occupied < self.service.ceiling()
     }
 
-    /// Stops unhealthy tasks once they are replaced, or one at a time if there is no room for a replacement. AWS does
-    /// not document that scale-in protection prevents this.
+    /// Stops unhealthy tasks once they are replaced, or one at a time if there is no room for a replacement. Scale-in
+    /// protection is ignored, because AWS does not document that it covers unhealthy tasks.
     fn unhealthy(&self) -> Option<Step> {
         let unhealthy = self.count(Health::Unhealthy);
         let replaced = self.count(Health::Healthy) + unhealthy > self.service.desired;
@@ -229,7 +229,7 @@ impl<'a> Planner<'a> {
             .or_else(|| self.stop_in_fullest_zone(self.tasks(), Why::Surplus))
     }
 
-    /// A task that failed during a deployment is replaced by one of its own deployment.
+    /// Replaces a task that failed during a rolling update with a new task from the same deployment.
     fn launch_owed(&self) -> Option<Step> {
         let deployment = *self.snapshot.owed.first()?;
         let primary = self.service.primary;

@@ -1,4 +1,4 @@
-//! Table tests of the deployment limits, and of every reason to stop a task.
+//! Table-driven tests of the deployment limits and of every reason to stop a task.
 
 use super::deployment::{
     Health, Percent, Seen, Service, Snapshot, Step, Why, blocked, next, refuses,
@@ -13,8 +13,9 @@ const fn service(desired: usize, minimum: usize, maximum: usize) -> Service {
     }
 }
 
-/// Builds tasks 1, 2, … in zones 0, 1, 2, 0, … from one letter each: `o`ld or `n`ew, upper case if healthy; `x` and `y`
-/// are unhealthy old and new tasks. A following `!` marks the task as protected.
+/// Builds tasks 1, 2, … in zones 0, 1, 2, 0, … from a string with one letter per task. `o` is an old task and `n` a new
+/// one, in upper case if healthy; `x` and `y` are unhealthy old and new tasks. A trailing `!` marks a task as
+/// protected.
 fn snapshot(letters: &str) -> Snapshot {
     let mut tasks: Vec<Seen> = Vec::new();
     for letter in letters.chars() {
@@ -209,13 +210,13 @@ fn a_failing_revision_does_not_stop_old_tasks() {
         why: Why::Unhealthy,
     };
     assert_eq!(next(&rolling, &snapshot("OOOOOOy")), Some(stop));
-    // A stop-first deployment has already stopped one old task and must not stop a second.
+    // A deployment that stops tasks before replacing them has already stopped one old task, and must not stop a second.
     assert_eq!(next(&service(6, 83, 100), &snapshot("OOOOOn")), None);
 }
 
 #[test]
 fn a_rollback_stops_pending_tasks_first() {
-    // After the rollback the earlier revision is primary again, so `o` is the failed revision.
+    // After the rollback, the earlier revision is primary again, so the old task (`o`) runs the failed revision.
     let (moves, fewest, _) = play(service(6, 83, 100), "NNNNNo");
     assert_eq!((moves.as_str(), fewest), ("-+h", 5));
 }

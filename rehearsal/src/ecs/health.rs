@@ -47,7 +47,7 @@ pub(crate) enum Ask {
 }
 
 impl Default for HealthChecks {
-    /// Short intervals, so that a rehearsal takes seconds.
+    /// Uses short health check intervals, so that a rehearsal takes only seconds.
     fn default() -> Self {
         let check = |path: &str, healthy, unhealthy| HealthCheck {
             ask: Ask::Get {
@@ -70,7 +70,7 @@ impl Default for HealthChecks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Check {
     passes: bool,
-    /// Consecutive results that contradict `passes`.
+    /// Number of consecutive probe results that differ from the current state, `passes`.
     against: u32,
     ever: bool,
     successes: u32,

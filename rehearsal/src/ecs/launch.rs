@@ -93,7 +93,7 @@ impl Shared {
         let agent = agent.map(|uri| ("ECS_AGENT_URI", uri));
         let own = own.into_iter().chain(agent).chain(self.api.env());
         env.extend(own.map(|(name, value)| (name.to_owned(), value)));
-        // A scenario may override this with a directory that all tasks share.
+        // Default to a snapshot directory on the task's own disk. A scenario may set one that all tasks share.
         env.entry("QDRANT__STORAGE__SNAPSHOTS_PATH".to_owned())
             .or_insert_with(|| disk.join("snapshots").display().to_string());
         let api_key = env

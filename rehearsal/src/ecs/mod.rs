@@ -61,7 +61,7 @@ pub(crate) struct Policy {
     pub grace: Duration,
     /// `stopTimeout` of the container.
     pub stop: Duration,
-    /// When a deployment is rolled back.
+    /// The conditions that trigger a deployment rollback.
     pub rollback: rollback::Rollback,
     /// Initial mode of the agent endpoint.
     pub agent: agent::Mode,
@@ -141,7 +141,7 @@ struct State {
     /// Tasks that Fargate has scheduled for retirement.
     retired: BTreeSet<usize>,
     policy: Policy,
-    /// The deployment of each failed task that awaits replacement, excluding the primary deployment.
+    /// The deployment numbers of failed tasks that await replacement. Tasks of the primary deployment are not listed.
     owed: Vec<u32>,
     /// Zones that accept no new tasks.
     shut: BTreeSet<usize>,
@@ -251,7 +251,7 @@ impl Ecs {
         self.shared.wake.notify_one();
     }
 
-    /// Replaces all tasks by new ones of the same revision, as `--force-new-deployment` does.
+    /// Replaces all tasks with new ones of the same revision, as `--force-new-deployment` does.
     pub(crate) fn force_deployment(&self) {
         self.shared
             .timeline
@@ -284,7 +284,7 @@ impl Ecs {
         self.shared.wake.notify_one();
     }
 
-    /// From now on the task role may call `StopTask`.
+    /// Grants the task role permission to call `StopTask`.
     pub(crate) fn permit_stop_task(&self) {
         let shared = Arc::downgrade(&self.shared);
         self.shared.api.on_stop_task(Box::new(move |id| {
@@ -299,8 +299,8 @@ impl Ecs {
         }));
     }
 
-    /// Whether the service is in its steady state: as many tasks as desired, all of the primary
-    /// deployment and healthy, and none that is retired or being stopped.
+    /// Checks that the service is in its steady state: the desired number of tasks is running, all are healthy and
+    /// belong to the primary deployment, and none is retired or being stopped.
     ///
     /// # Errors
     /// Names the first condition that is not met.
@@ -375,7 +375,7 @@ impl Ecs {
         self.shared.execute(task).await
     }
 
-    /// From now on a replacement gets the address of the task it replaces.
+    /// Makes each future replacement task reuse the address of the task it replaces.
     pub(crate) fn reuse_addresses(&self) {
         lock(&self.shared.state).reuse = true;
     }

@@ -32,7 +32,8 @@ pub(crate) struct Launch {
     pub cwd: PathBuf,
     /// File that stdout and stderr are appended to.
     pub log: PathBuf,
-    /// The group id to run with, by which nftables identifies the child's packets. `None` inherits this process's.
+    /// The group id to run the child with, which nftables uses to identify its packets. If `None`, the child inherits
+    /// the parent's group id.
     pub group: Option<u32>,
 }
 
@@ -173,7 +174,7 @@ fn spawn(guard: &PathBuf, launch: &Launch) -> Result<Spawned> {
 /// Requests SIGKILL on the parent's death, then execs the program. Returns only on failure.
 ///
 /// # Errors
-/// When the arguments are wrong, the parent is gone already, or the program cannot be executed.
+/// When the arguments are invalid, the parent has already exited, or the program cannot be executed.
 pub(crate) fn become_guarded(args: &[OsString]) -> Result<()> {
     let [parent, program, rest @ ..] = args else {
         return Err(anyhow!("{GUARD} needs a parent process id and a program"));
@@ -233,7 +234,8 @@ pub(crate) fn alive(pid: i32) -> bool {
     })
 }
 
-/// Fields of `/proc/PID/stat` from the state on: 0 state, 1 parent, 11 user ticks, 12 system ticks.
+/// The fields of `/proc/PID/stat`, starting with the process state. Index 0 is the state, 1 the parent's pid, 11 the
+/// user CPU ticks and 12 the system CPU ticks.
 fn stat(pid: i32) -> io::Result<Vec<String>> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The process name may contain spaces and parentheses, so split at the last `)`.
@@ -244,7 +246,7 @@ fn stat(pid: i32) -> io::Result<Vec<String>> {
     Ok(rest.split_whitespace().map(str::to_owned).collect())
 }
 
-/// Processor time a process has used, in seconds (its own threads, not its children).
+/// The CPU time that a process has used, in seconds, excluding its children.
 pub(crate) fn cpu_seconds(pid: i32) -> Option<f64> {
     let fields = stat(pid).ok()?;
     let ticks: f64 = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;

@@ -234,7 +234,7 @@ impl Shared {
         tokio::spawn(async move {
             tokio::time::sleep(drain).await;
             while task.process().is_none() && task.ended().is_none() {
-                // The process is still being spawned.
+                // Wait until the task's process has been spawned, so that it can be signaled.
                 tokio::time::sleep(timing::AIM).await;
             }
             timeline.push(Kind::Ecs, &[task.number], "SIGTERM");

@@ -15,7 +15,7 @@ use crate::lock;
 /// Group ids for tasks, chosen not to collide with those of users and system services.
 pub(crate) const GROUPS: std::ops::Range<u32> = 20_000..60_000;
 
-/// What to stop when a task is paused.
+/// Which of a task's processes to pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// Pauses only the entrypoint; Qdrant keeps running.
@@ -137,7 +137,7 @@ impl Task {
         lock(&self.liveness).ended = Some(exit);
     }
 
-    /// Whether this process's exit ends the task. It does not if a restart is pending or has already happened.
+    /// Whether the exit of this process ends the task. Returns false if the task is about to restart or has restarted.
     pub(super) fn ends_with(&self, process: &Spawned) -> bool {
         let liveness = lock(&self.liveness);
         let current = liveness
@@ -207,7 +207,7 @@ impl Task {
         let Some(process) = self.process() else {
             return;
         };
-        // During a partition the entrypoint may have suspended Qdrant itself, and only it may resume Qdrant.
+        // During a partition, the entrypoint may have suspended its Qdrant. Leave it to the entrypoint to resume it.
         if lock(&self.liveness).paused != Some(Pause::Nothing) {
             for pid in process::descendants(process.pid) {
                 process::send(pid, Signal::SIGCONT);

@@ -1,5 +1,5 @@
-//! The shared store as a bucket on moto's S3 server, with fault injection and a read-only local mirror for scenarios
-//! that inspect files.
+//! Runs the shared store as a bucket on moto, a mock S3 server. It supports fault injection and keeps a read-only local
+//! mirror for scenarios that inspect files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -123,7 +123,7 @@ impl Copier {
             listed.push(object.key);
             ControlFlow::Continue(())
         })?;
-        // Records that depend on other files are mirrored last, in the order in which they reach the bucket.
+        // Mirror manifests and tombstones last, in the order they are written, because they depend on other files.
         listed.sort_by_key(|key| (place(key), key.clone()));
         for key in &listed {
             // Only heartbeats and leases are rewritten. All other objects are immutable, so comparing names is enough.
@@ -177,7 +177,7 @@ impl Copier {
     }
 }
 
-/// Orders files so that records that complete or invalidate a backup come after its other files.
+/// The sort key for mirroring: a backup's manifest and tombstone come after its other files.
 fn place(key: &Key) -> u8 {
     match key.name() {
         "manifest.json" => 1,

@@ -50,7 +50,7 @@ const SHARD: &str = ".shard.";
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     fault: Mutex<Fault>,
-    /// Operations by processes of these groups always hang.
+    /// The group ids of processes whose file system operations always hang.
     cut_off: Mutex<BTreeSet<u32>>,
     changed: Condvar,
 }
@@ -74,8 +74,8 @@ impl Gate {
         all.is_empty() || group(asker).is_none_or(|group| !all.contains(&group))
     }
 
-    /// Delays, blocks or fails an operation as the fault requires. Like a hard NFS mount, it releases a caller that is
-    /// killed; otherwise the kernel would keep the process, and its exit would never be observed.
+    /// Delays, blocks or fails an operation according to the injected fault. Like a hard NFS mount, it unblocks a
+    /// caller that has been killed; otherwise the process could never exit.
     fn pass(&self, touch: Touch, asker: u32) -> io::Result<()> {
         let mut fault = lock(&self.fault);
         loop {
@@ -542,7 +542,7 @@ impl Filesystem for Through {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        // EFS reports 8 EiB.
+        // EFS reports a capacity of 8 EiB.
         let blocks = 1 << 43;
         reply.statfs(blocks, blocks, blocks, 0, 0, 1 << 20, 255, 1 << 20);
     }

@@ -24,11 +24,11 @@ pub(crate) enum Fault {
     None,
     /// Every operation takes this much longer.
     Slow(Duration),
-    /// Every request takes this much longer, except lookups and attributes, which an NFS client caches.
+    /// Every request takes this much longer, except lookups and attribute reads, which an NFS client caches.
     Latency(Duration),
     /// Every operation hangs until the fault is over, like an unreachable hard NFS mount.
     Hang,
-    /// Every change is refused with EROFS; a bucket refuses everything.
+    /// Every write fails with EROFS. If the store is a bucket, reads fail too.
     ReadOnly,
     /// Operations that need more space fail with ENOSPC.
     Full,
@@ -174,7 +174,7 @@ impl Efs {
             } else {
                 std::fs::remove_file(&path)
             };
-            // A task may write during the removal; files that it recreates may remain.
+            // A running task may write files during the removal, so tolerate files that reappear.
             if let Err(error) = removed
                 && error.kind() != std::io::ErrorKind::NotFound
                 && error.kind() != std::io::ErrorKind::DirectoryNotEmpty
@@ -259,7 +259,7 @@ impl Efs {
         count(&self.records())
     }
 
-    /// The tasks that have a member record.
+    /// The ids of the tasks that have a heartbeat record in the store's `members` directory.
     pub(crate) fn members(&self) -> BTreeSet<String> {
         let entries = std::fs::read_dir(self.records().join("members"));
         let names = entries.into_iter().flatten().flatten();

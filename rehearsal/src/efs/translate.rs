@@ -43,7 +43,7 @@ pub(super) fn attributes(metadata: &Metadata, root: bool) -> FileAttr {
     }
 }
 
-/// How to open a file for the flags of an `open(2)`.
+/// Converts `open(2)` flags to `OpenOptions`.
 pub(super) fn options(flags: i32) -> OpenOptions {
     let mode = flags & 0o3; // O_ACCMODE
     let mut options = OpenOptions::new();

@@ -1,5 +1,5 @@
-//! The observer's HTTP requests. They deliberately avoid the entrypoint's client, so that a bug in that client cannot
-//! also hide itself from the checks.
+//! The observer's HTTP requests. They deliberately do not use the entrypoint's HTTP client, so that a bug in that
+//! client cannot affect the checks too.
 
 use std::collections::BTreeMap;
 

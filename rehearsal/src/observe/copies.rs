@@ -13,7 +13,7 @@ use crate::ecs::task::Task;
 /// One replica of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Copy {
-    /// The replica state as Qdrant spells it.
+    /// The replica state, exactly as Qdrant reports it.
     pub state: String,
     /// Point count; only the node that holds the replica reports it.
     pub points: Option<u64>,
@@ -74,7 +74,8 @@ impl Holder {
         self.raft.as_ref().map(|raft| raft.peer_id)
     }
 
-    /// Whether the task's Qdrant reports itself as a voter, which implies that it has applied the log up to its join.
+    /// Whether the task's Qdrant reports itself as a voter, which implies that it has applied the Raft log up to the
+    /// entry that added it.
     pub(crate) fn votes(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
@@ -90,7 +91,7 @@ pub(crate) struct Look {
 }
 
 impl Look {
-    /// This sample without the named collections.
+    /// Returns this sample with the named collections removed.
     #[must_use]
     pub(crate) fn without(&self, names: &BTreeSet<String>) -> Self {
         let mut look = self.clone();

@@ -65,7 +65,7 @@ impl Observer {
                 let sample = Arc::new(Sample { at, views });
                 let mut lines = Vec::new();
                 for task in &tasks {
-                    // Check before reading: if the task had already exited, this read gets its last lines.
+                    // Check for exit before reading the log, so that the final read includes the task's last lines.
                     let over = task.ended().is_some();
                     if read_up.contains(&task.number) {
                         continue;

@@ -86,7 +86,7 @@ impl View {
             .is_some_and(|status| status.phase == "member" || status.ready)
     }
 
-    /// Whether the task's Qdrant is a Raft voter in a generation that has formed.
+    /// Whether the task's Qdrant is a Raft voter in a fully formed cluster.
     pub(crate) fn votes(&self) -> bool {
         self.formed.is_some() && self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }

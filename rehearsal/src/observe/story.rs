@@ -30,7 +30,7 @@ pub(crate) struct Milestones {
     pub answered: Option<f64>,
     /// When Qdrant first responded.
     pub qdrant: Option<f64>,
-    /// When Qdrant was first seen as a voter in a generation that has formed.
+    /// When Qdrant was first seen as a voter in a fully formed cluster.
     pub voter: Option<f64>,
     /// When the task first reported ready.
     pub ready: Option<f64>,
@@ -66,7 +66,7 @@ pub(crate) struct Story {
     pub tasks: BTreeMap<usize, TaskStory>,
     /// Each change of the Raft leader, with the new leader's task number or `None`.
     pub leaders: Vec<Mark<Option<usize>>>,
-    /// Each change in which generations are serving. More than one at a time is a split brain.
+    /// Each change in the set of generations that are serving clients. More than one at a time means split brain.
     pub generations: Vec<Mark<Vec<Generation>>>,
     /// Changes of the number of voters.
     pub voters: Vec<Mark<usize>>,
@@ -212,7 +212,7 @@ fn mark<T: PartialEq + Default>(marks: &mut Vec<Mark<T>>, at: f64, what: T) -> b
     !same
 }
 
-/// The running task that most running Qdrants name as their leader.
+/// The running task that most of the running Qdrant nodes report as their leader.
 pub(crate) fn leader(sample: &Sample) -> Option<usize> {
     let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
     for raft in sample

@@ -19,9 +19,9 @@ use crate::verdict::copies::Watch;
 /// The faults that a scenario has injected, and their effects.
 #[derive(Debug, Default)]
 pub(crate) struct Harm {
-    /// Tasks that were killed or paused, until the cluster has been repaired.
+    /// The tasks that were killed or paused. The set is cleared once the cluster has been repaired.
     pub tasks: BTreeSet<usize>,
-    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
+    /// Number of replicas on live tasks that any node reported as deactivated by Qdrant itself.
     pub deactivated: usize,
     /// Minimum number of replicas per shard while no fault is active.
     pub least: Option<usize>,
@@ -121,7 +121,8 @@ impl Watcher {
         lock(&self.harm).tasks.insert(task);
     }
 
-    /// From now on, requires `least` replicas of every shard on live tasks, minus those on faulted tasks.
+    /// Sets the minimum number of replicas that every shard must have on live tasks. Replicas lost to an injected fault
+    /// are subtracted from this minimum.
     pub(crate) fn require(&self, least: Option<usize>) {
         lock(&self.harm).least = least;
     }
@@ -148,7 +149,7 @@ impl Watcher {
         harm.lost = false;
     }
 
-    /// How many replicas on live tasks Qdrant itself deactivated, according to any node.
+    /// Number of replicas on live tasks that any node reported as deactivated by Qdrant itself.
     pub(crate) fn deactivated(&self) -> usize {
         lock(&self.harm).deactivated
     }

@@ -12,7 +12,7 @@ use crate::world::Plan;
 
 use self::figures::Spread;
 
-/// The task phases that have their own colour in the HTML timeline, in the order of the legend.
+/// The task phases that have their own color in the HTML timeline, in the order of the legend.
 const PHASES: [&str; 11] = [
     "starting",
     "discovering",

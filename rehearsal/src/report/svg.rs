@@ -1,4 +1,4 @@
-//! Draws the timeline of a case as SVG: one lane per task, coloured by phase, with faults as vertical lines.
+//! Draws the timeline of a case as SVG: one lane per task, colored by phase, with faults as vertical lines.
 
 use std::fmt::Write;
 
@@ -68,7 +68,7 @@ pub(crate) fn draw(case: &CaseReport) -> String {
     svg
 }
 
-/// Returns the CSS class suffix of a phase. Unknown phases get a neutral colour.
+/// Returns the CSS class suffix of a phase. Unknown phases get a neutral color.
 fn class(phase: &str) -> &str {
     PHASES
         .iter()

@@ -79,7 +79,7 @@ async fn misbehaves(world: &World, fault: Fault, what: &str) -> Result<(), Failu
     begun(world, &first).await?;
     world.efs.set(fault);
     world.fault(&[], what);
-    // A missing status is ignored: the task may have been too busy to respond.
+    // Ignore a task that returned no status: it may have been too busy to respond.
     let disturbed = |sample: &Sample| {
         let not_ready = |view: &View| view.status.is_some() && !view.ready();
         sample.running().any(not_ready).then(|| sample.describe())

@@ -102,7 +102,7 @@ pub(super) const FOUNDER_DIES: Scenario = Scenario {
     ],
 };
 
-/// Generation 1 dies with the bootstrap node and has no backup, so a second generation may be bootstrapped after the
+/// Generation 1 is lost with the bootstrap node and has no backup, so allow a second generation to bootstrap after the
 /// loss timeout.
 fn just_formed_setup(setup: &mut Setup) {
     setup.at_least = 3;
@@ -262,7 +262,7 @@ async fn address_taken(world: &World) -> Result<(), Failure> {
     shut_zones(false);
     settled(world).await?;
 
-    // The controller probes the address again before it removes the record, after four loss timeouts.
+    // After four loss timeouts, the controller probes the dead task's address again and then removes its record.
     let removed = || (!world.efs.members().contains(&first_node.id)).then_some(());
     world
         .aim(
@@ -296,8 +296,8 @@ async fn claimant(world: &World) -> Result<Arc<Task>, Failure> {
         .await
 }
 
-/// Checks that a task loses its claim to bootstrap when it freezes for longer than the claim timeout, that no other
-/// task bootstraps meanwhile, and that only one cluster forms after the task resumes.
+/// Checks that a task loses its bootstrap claim when it freezes for longer than the claim timeout, that no other task
+/// bootstraps in the meantime, and that only one cluster forms after the task resumes.
 pub(super) const FOUNDER_SLEEPS: Scenario = Scenario {
     name: "founder-sleeps",
     about: "the bootstrap node freezes for longer than the claim timeout, then resumes",

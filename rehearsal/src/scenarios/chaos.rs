@@ -40,7 +40,7 @@ fn setup(setup: &mut Setup) {
     setup.policy.rebalancing = true;
     setup.breakable_store = Efs::cannot_break().is_none();
     setup.breakable_network = Cut::cannot().is_none();
-    // One collection uses Qdrant's default write consistency factor. The others use the entrypoint's.
+    // One collection uses Qdrant's default write consistency factor of 1. The others use the entrypoint's default.
     setup.least = 1;
     setup.env = vec![
         (

@@ -14,9 +14,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         setup: |uneven| {
             setup(uneven);
             // Four tasks join at once while collections are created. Qdrant silently drops one of two concurrent
-            // membership changes, which costs ten seconds each time (docs/qdrant.md) and can trigger an alarm after
-            // three short loss timeouts, so `alarm` is allowed.
-            // `ENTRYPOINT_COPIES=off` lets the test's collections with fewer replicas keep their replication factor.
+            // membership changes, and each drop causes a ten-second delay (docs/qdrant.md). The delays can add up to
+            // three of this test's short loss timeouts and raise an alarm, so `alarm` is allowed.
+            // `ENTRYPOINT_COPIES=off` stops the controller from raising the replication factor of the test's
+            // collections.
             uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
             uneven.allowed.events.extend(["alarm", "heal.failed"]);
         },

@@ -46,7 +46,7 @@ fn setup(setup: &mut Setup) {
         "set.given_up",
         "set.incomplete",
         "set.not_taken",
-        // The same delay can make a file read time out.
+        // Syncing a large file can also make a file read time out.
         "set.not_lent",
         "proof.failed",
         // A corrupt backup and a lost cluster both raise an alarm.
@@ -131,7 +131,7 @@ async fn damaged(world: &World, damage: Damage) -> Result<Backup, Failure> {
     Err(Failure::new("a backup can be corrupted", detail))
 }
 
-/// Waits for a verification result that satisfies `is`, and describes it.
+/// Waits for a verification result that matches the predicate `is`, and returns a description of it.
 async fn found(
     world: &World,
     backup: &Backup,

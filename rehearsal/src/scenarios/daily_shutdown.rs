@@ -243,7 +243,7 @@ async fn shut_down(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
     world.repairing.harm(task);
     world.watcher()?.lost();
     world.ecs.scale(0);
-    // The task drains first, and releases its protection once ECS reports a desired count of zero.
+    // The task drains first, and releases its scale-in protection once ECS reports a desired count of zero.
     let bound = timing::DRAIN + timing::STOP + timing::REST;
     world.all_end(bound).await?;
     let exit = task.ended();

@@ -69,7 +69,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "single-replacement-hangs",
             setup: |hangs| {
                 setup_single(hangs);
-                // Keep the replacement from getting a replica.
+                // A replication factor of 1 prevents the replacement task from receiving a replica.
                 hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
             },
             run: |world| Box::pin(single_replacement_hangs(world)),
@@ -114,8 +114,8 @@ fn each_was_replaced_once(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Scales in from nine tasks to three. ECS does not renew task protection meanwhile, and the first drain takes a
-/// simulated day.
+/// Scales in from nine tasks to three. ECS refuses to renew task protection during the scale-in, and the first drain
+/// takes a simulated day.
 async fn slow_scale_in(world: &World) -> Result<(), Failure> {
     let points = begin_with(
         world,
@@ -170,8 +170,8 @@ async fn slow_scale_in(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Changes the secret's value, which must have no effect, then rotates the key with the three stack updates of
-/// docs/security.md.
+/// Changes the value of the API key secret, which must have no effect, then rotates the key with the three stack
+/// updates described in docs/security.md.
 async fn key_rotation(world: &World) -> Result<(), Failure> {
     const NEW: &str = "rotated-key";
     const VARIABLES: [&str; 2] = ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"];

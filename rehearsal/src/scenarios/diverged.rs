@@ -63,7 +63,7 @@ const ONE_SHARD: Wanted = Wanted {
     copies: 3,
 };
 /// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. Repair
-/// takes two transfers, the first of which may wait on a dead address (docs/qdrant.md).
+/// takes two transfers, the first of which may stall on a dead peer's address (docs/qdrant.md).
 const DIVERGENCE_TIMEOUT: Duration = timing::REPAIRED;
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -168,7 +168,8 @@ fn divergence(sample: &Sample) -> Option<String> {
         .cloned()
 }
 
-/// Returns the followers that hold a replica. Directories do not show this: Qdrant creates one per shard on every node.
+/// Returns the followers that hold a replica. Checking for shard directories would not work, because Qdrant creates
+/// them on every node.
 fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
     holder_tasks(world, repairing::followers(world, &[])?)
 }

@@ -57,7 +57,8 @@ async fn leftover(world: &World) -> Result<(), Failure> {
         .change(|behaviour| behaviour.foreign = vec![stranger.into()]);
     world.fault(&[], format!("DNS lists {stranger}, an unused address"));
     world.ecs.scale(world.size());
-    // The tasks may or may not bootstrap meanwhile. All that matters here is that at most one generation serves.
+    // The tasks may or may not bootstrap during this wait. The test only requires that at most one generation serves
+    // clients.
     world
         .never("one generation serves", timing::LOSS, |_| None)
         .await?;

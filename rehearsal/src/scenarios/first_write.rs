@@ -1,5 +1,5 @@
-//! Checks that the first write after a restore reaches a new replica, at whatever point of the transfer it arrives.
-//! Fails on a Qdrant without `patches/0011-first-write`.
+//! Checks that the first write after a restore reaches a new replica, no matter when during the shard transfer it
+//! arrives. Fails on a Qdrant without `patches/0011-first-write`.
 
 use anyhow::Context;
 use serde_json::json;
@@ -14,7 +14,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |setup| {
             (setup.size, setup.real) = (2, true);
-            // The scenario starts the transfers itself.
+            // Disable automatic repair, because the scenario starts the shard transfers itself.
             setup.env = vec![("ENTRYPOINT_REPAIR", "dry-run".to_owned())];
             setup.allowed.events = vec!["entrypoint.warning", "alarm.warning"];
         },
@@ -56,7 +56,8 @@ async fn run(world: &World) -> Result<(), Failure> {
             .iter()
             .find(|(id, _)| *id != from)
             .context("another peer")?;
-        // A restore leaves the write-ahead log empty, whereas a new shard's log has an entry.
+        // Recover the source replica from a snapshot to get an empty write-ahead log. A new shard's log already has an
+        // entry.
         let (_, source) = peers
             .iter()
             .find(|(id, _)| *id == from)

@@ -1,4 +1,5 @@
-//! Checks that incremental backups hold exactly what Qdrant held, and can be restored with only restic and curl.
+//! Checks that incremental backups contain exactly the data that was in Qdrant, and can be restored with only restic
+//! and curl.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

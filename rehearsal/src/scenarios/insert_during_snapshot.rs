@@ -86,7 +86,7 @@ async fn begin(world: &World) -> Result<Workload, Failure> {
     form(world).await?;
     let task = world.leader()?;
     let (host, direct) = (task.address.to_string(), Direct::new()?);
-    // About 1.2 GB on a real Qdrant, because the snapshot must span several flushes.
+    // Write about 1.2 GB on a real Qdrant, so that the snapshot takes long enough to span several flushes.
     let (ballast, payload) = match world.standin {
         true => (500, 100),
         false => (60_000, 20_000),
@@ -274,7 +274,7 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
         world.step(format!("the missing ids range from {first} to {end}"));
         return Ok(());
     }
-    // If an unpatched Qdrant stops leaving a gap, the patch, this case and their documentation can be removed.
+    // If unpatched Qdrant snapshots no longer have a gap, the patch, this case and their documentation can be removed.
     Err(Failure::new("an unpatched snapshot has a gap", summary))
 }
 

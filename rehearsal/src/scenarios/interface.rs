@@ -1,5 +1,5 @@
-//! Checks that the fields of routes and stored records, and the names of metrics and alarms, are still those in
-//! `interface.txt` (docs/compatibility.md). More may be added. `UPDATE_DOCS=1` records the file again.
+//! Checks that the fields of HTTP responses and stored records, and the names of metrics and alarms, still match
+//! `interface.txt` (docs/compatibility.md). Additions are allowed. `UPDATE_DOCS=1` regenerates the file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -197,7 +197,7 @@ impl Fields {
     }
 }
 
-/// Replaces numbers, ids and times in a name by `*`.
+/// Replaces numbers, ids and times in a name with `*`.
 fn masked(name: &str) -> String {
     let mask = |word: &str| {
         let letters = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());

@@ -124,8 +124,8 @@ async fn zone_loss(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Checks that a repair survives its controller: a member dies, and the leader dies as soon as the removal or a
-/// transfer has started. The next controller finishes the repair.
+/// Checks that a repair survives a controller failover: a member dies, and the leader dies as soon as the peer removal
+/// or a transfer has started. The next controller finishes the repair.
 pub(super) const CONTROLLER_DIES_MID_PLAN: Scenario = Scenario {
     name: "controller-dies-mid-plan",
     about: "a member dies, and then the controller dies during the repair",

@@ -30,9 +30,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "described",
             setup: |keys| {
                 setup(keys);
-                // Replicas of a new shard key move between zones while backups run.
+                // A backup may be incomplete, because a new shard key's replicas move between zones while it runs.
                 keys.allowed.events.push("set.incomplete");
-                // With fewer tasks, a shard key may not span three zones.
+                // With fewer tasks, a shard key's replicas might not span three zones.
                 keys.at_least = 6;
             },
             run: |world| Box::pin(described(world)),
@@ -143,7 +143,7 @@ pub(super) fn quiet_setup(setup: &mut Setup) {
     ];
 }
 
-/// Kills every task, and waits until their replacements serve.
+/// Kills every task, and waits until the replacement tasks are serving requests.
 pub(super) async fn replace_all(world: &World) -> Result<(), Failure> {
     let lost = world.ecs.running();
     let last = lost.iter().map(|task| task.number).max();
@@ -218,7 +218,7 @@ async fn newest_is_bad(
     corrupt: fn(&Backup) -> anyhow::Result<()>,
 ) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
-    // Writes that only the newest backup holds may be lost.
+    // The newest backup will be corrupted, so writes that are only in that backup may be lost.
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let bad = newest(world)?;
@@ -253,7 +253,8 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     restored(world, points, since, newest.id).await
 }
 
-/// The new Qdrant nodes accept only one collection. It must be served, and an alarm must name the other.
+/// The new Qdrant nodes are limited to one collection. That collection must be served, and an alarm must report the
+/// other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     // Create the second collection directly, or the harness would expect it to be restored. Put a replica on every
@@ -345,7 +346,7 @@ pub(super) async fn one_more(
     Ok((points, then))
 }
 
-/// Kills all tasks with their disks, and returns the time of the loss.
+/// Kills all tasks, destroys their disks, and returns the time of the loss.
 pub(super) async fn lose(
     world: &World,
     points: &mut Points,

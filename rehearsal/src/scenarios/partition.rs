@@ -30,7 +30,7 @@ const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_network = true;
-    // The returning tasks log these when they learn that they were removed.
+    // Events that the partitioned tasks log when they reconnect and learn that they were removed.
     let after_return = [
         "alarm",
         "store.*",

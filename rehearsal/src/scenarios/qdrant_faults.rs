@@ -13,15 +13,15 @@ fn outage(setup: &mut Setup) {
     setup.allowed.events = vec!["alarm", "qdrant.*", "action.failed"];
 }
 
-/// Checks that a fault common to all tasks discards no data. While no Qdrant can start, every task keeps its disk and
-/// retries for longer than the loss timeout; once the fault clears, the same cluster returns.
+/// Checks that a fault affecting all tasks causes no data loss. While every Qdrant fails to start, each task keeps its
+/// disk and retries for longer than the loss timeout. Once the fault clears, the same cluster recovers.
 pub(super) const CRASH_LOOP_EVERYWHERE: Scenario = Scenario {
     name: "crash-loop-everywhere",
     about: "every Qdrant crash-loops for a while: no data is discarded, and all recover",
     cases: &[case!("", breakable_outage, crash_loop_everywhere)],
 };
 
-/// How long no Qdrant can start: longer than the loss timeout, after which a generation may be declared lost.
+/// How long every Qdrant fails to start. It exceeds the loss timeout, after which a generation may be declared lost.
 const BROKEN: Duration = timing::LOSS.saturating_mul(2);
 
 fn breakable_outage(setup: &mut Setup) {
@@ -127,7 +127,7 @@ pub(super) const BUSY_EVERYWHERE: Scenario = Scenario {
     cases: &[case!("killed", outage, killed), case!("busy", outage, busy)],
 };
 
-/// How long every Qdrant is unresponsive: longer than the loss timeout, after which a generation may be declared lost.
+/// How long every Qdrant is unresponsive. It exceeds the loss timeout, after which a generation may be declared lost.
 const BUSY: Duration = timing::LOSS.saturating_add(timing::DEAD);
 
 async fn killed(world: &World) -> Result<(), Failure> {

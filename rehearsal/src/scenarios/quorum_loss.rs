@@ -1,4 +1,4 @@
-//! Scenarios in which the cluster loses its quorum and the survivors recover it with their data.
+//! Scenarios in which the cluster loses quorum and the surviving tasks restore it, keeping their data.
 
 use std::net::Ipv4Addr;
 
@@ -86,8 +86,8 @@ async fn half_lost(world: &World, replaced: bool) -> Result<(), Failure> {
     end_with_one_new_generation(world, points).await
 }
 
-/// Checks that when two of three zones are lost at once, the third continues as the next generation with its one
-/// replica of every shard, from which the replacement tasks are filled.
+/// Checks that when two of three zones are lost at once, the third zone continues as the next generation. Its single
+/// replica of each shard is then replicated to the replacement tasks.
 pub(super) const TWO_ZONE_LOSS: Scenario = Scenario {
     name: "two-zone-loss",
     about: "every task in two zones dies at once: the third zone continues with its data",
@@ -108,9 +108,9 @@ async fn two_zone_loss(world: &World) -> Result<(), Failure> {
     end_with_one_new_generation(world, points).await
 }
 
-/// Checks that a returning majority causes no split brain. It is frozen, partitioned and removed from DNS until the
-/// minority has recovered quorum. On resuming, it stops accepting writes within a time limit, quarantines its data and
-/// rejoins.
+/// Checks that a returning majority does not cause split brain. The majority's tasks are frozen, partitioned and
+/// removed from DNS until the minority has recovered quorum. When they resume, they stop accepting writes within a time
+/// limit, quarantine their data and rejoin.
 pub(super) const MAJORITY_RETURNS: Scenario = Scenario {
     name: "majority-returns",
     about: "four of six tasks vanish until quorum is recovered, then return: they are fenced and rejoin",
@@ -178,7 +178,7 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(more);
 }
 
-/// Returns all tasks of the first `zones` zones, plus `more` tasks of the next zone. Replicas are spread over the
+/// Returns all tasks in the given number of `zones`, plus `more` tasks from the next zone. Replicas are spread over the
 /// zones, so the remaining tasks hold a replica of every shard.
 fn of_zones(world: &World, zones: usize, more: usize) -> Vec<Arc<Task>> {
     let running = world.ecs.running();

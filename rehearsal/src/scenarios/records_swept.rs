@@ -19,7 +19,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     }],
 };
 
-/// A record is removed after four loss timeouts without a heartbeat, checked every half loss timeout.
+/// The controller checks for stale records twice per loss timeout, and removes those with no heartbeat for four loss
+/// timeouts.
 const CLEANUP_TIMEOUT: Duration = timing::LOSS.saturating_mul(7);
 
 async fn run(world: &World) -> Result<(), Failure> {

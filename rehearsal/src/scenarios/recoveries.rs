@@ -63,7 +63,7 @@ fn bad_backup(bad: &mut Setup) {
 
 fn two_clusters(two: &mut Setup) {
     setup(two);
-    // All tasks of the first cluster stop at once.
+    // These events are expected, because all tasks of the first cluster stop at once.
     let events = ["peer.gone", "heal.failed", "set.last_absent"];
     two.allowed.events.extend(events);
 }
@@ -279,8 +279,8 @@ async fn twice(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// A collection with the longest name that Qdrant accepts can be backed up, restored by disaster recovery and manually,
-/// and transferred to a new task.
+/// Checks that a collection with the longest name that Qdrant accepts can be backed up, restored (both manually and by
+/// disaster recovery), and transferred to a new task.
 async fn long_name(world: &World) -> Result<(), Failure> {
     let (direct, name) = (begin(world).await?, "n".repeat(255));
     create(world, &direct, &name, 1).await?;
@@ -331,7 +331,8 @@ fn sources_of(backup: &Backup, name: &str) -> Result<BTreeMap<ShardId, PeerId>> 
     Ok(files.iter().map(|file| (file.shard, file.peer)).collect())
 }
 
-/// Neither a new collection nor a shutdown changes the replica from which a shard is backed up.
+/// Checks that each shard is backed up from the same replica every time, even after a collection is added and in the
+/// final backup.
 async fn sources(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "b", 3).await?;

@@ -5,7 +5,8 @@ use anyhow::Context;
 
 use super::corrupt_backup::made;
 use super::prelude::*;
-// Use the light load: the released version does not report its Qdrant version, so transfers to it stream records.
+// Use the light write load: the released entrypoint does not report its Qdrant version, so shard transfers to its tasks
+// use `stream_records`.
 use super::repairing::begin;
 use super::restore_beside::under;
 use super::rolling::{end, of_revision};

@@ -27,7 +27,7 @@ pub(super) fn setup(setup: &mut Setup) {
 /// Qdrant silently drops a membership change while another is in progress (docs/qdrant.md).
 pub(super) fn setup_of_several(several: &mut Setup) {
     setup(several);
-    // With fewer tasks, losing two could cost the quorum.
+    // With fewer tasks, losing two could cause quorum loss.
     several.at_least = 5;
     several.allowed.events.push("heal.failed");
 }

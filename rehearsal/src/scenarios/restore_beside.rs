@@ -1,5 +1,5 @@
-//! Checks a manual restore under another name while clients keep writing: it survives the death of the controller or
-//! of a replica's holder, and a cancelled restore leaves nothing behind.
+//! Checks a manual restore under another name while clients keep writing. The restore survives the death of the
+//! controller or of a task that holds a replica, and a cancelled restore leaves nothing behind.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub(super) fn setup(setup: &mut Setup) {
     let events = [
         // On a busy machine, scheduled backups start late.
         "set.missed",
-        // A small record write can time out behind the sync of a large file.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "set.given_up",
         "set.part_failed",
@@ -315,7 +315,7 @@ async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
     }
 }
 
-/// Waits until a controller reports one of these restore steps, and returns its task.
+/// Waits until a controller reports one of these restore steps, and returns the controller's task.
 pub(super) async fn at_work(world: &World, steps: &[&str]) -> Result<Arc<Task>, Failure> {
     let at_work = || {
         let sample = world.observer.latest();

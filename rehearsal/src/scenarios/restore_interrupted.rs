@@ -25,7 +25,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "formed",
             setup: |alone| {
                 lose_everything::setup(alone);
-                // The bootstrap task dies before any other joins, so a third generation must be bootstrapped.
+                // The bootstrap task dies before any other task joins, so a third generation must be bootstrapped.
                 alone.generations = 3;
                 alone.allowed.events.push("qdrant.killed");
             },
@@ -226,7 +226,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
         if number >= AT_ONCE {
             replaced(world).await?;
         }
-        // A new controller does not repeat a finished step, so the restore may end without reaching it again.
+        // A new controller does not repeat a finished step, so the restore may finish without reaching this step again.
         let controller = match number {
             0 => Some(at_work(world, &[step]).await?),
             _ => at_work_or_over(world, step).await?,
@@ -252,7 +252,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     restored_within(world, points, since, from, size, LONGEST).await
 }
 
-/// Waits until the killed task is no longer observed, so that later samples show the resumed restore.
+/// Waits until the killed task disappears from the observer's samples, so that later samples show the resumed restore.
 async fn gone(world: &World, dead: &Arc<Task>) -> Result<(), Failure> {
     let seen = || {
         world
@@ -287,7 +287,7 @@ async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>,
         .await
 }
 
-/// Waits until the dead voters have been replaced, because a third dead voter would cost the quorum.
+/// Waits until the dead voters have been replaced, because a third dead voter would cause quorum loss.
 async fn replaced(world: &World) -> Result<(), Failure> {
     let size = world.size();
     world

@@ -53,7 +53,7 @@ async fn switch(world: &World) -> Result<(), Failure> {
     untouched(world, points).await
 }
 
-/// With `dies`, the controller is killed shortly before clients switch to the restored collection.
+/// If `dies` is true, the controller is killed shortly before clients switch to the restored collection.
 async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     let Begun {
         mut points,

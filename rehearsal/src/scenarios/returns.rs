@@ -88,8 +88,8 @@ fn setup_store(store: &mut Setup) {
 /// Time limit for rebuilding the absent tasks' replicas. This was measured at 41 to 45 s, both for a frozen task and
 /// for a partitioned one that could still reach the store.
 const REPLACED: Duration = Duration::from_secs(120);
-/// How long clients write to a returned task, whatever it responds. This is longer than the task needs to learn that it
-/// was removed and to rejoin.
+/// How long clients keep writing to a task that has come back, regardless of its responses. This is longer than the
+/// task needs to learn that it was removed and to rejoin.
 const RETURNED: Duration = Duration::from_secs(8);
 
 async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), Failure> {
@@ -122,15 +122,16 @@ async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), F
     let since = world.timeline.now();
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
-    // A task that was not removed returns with a surplus replica. Compare it too, before it is dropped or repaired.
+    // A task that was not removed from the cluster comes back with a surplus replica. Include that replica in the
+    // comparison before it is dropped or repaired.
     let wanted = world.repairing.wanted();
     let back = |look: &Look| voters(look).and_then(|()| whole_with(look, &wanted, away.len()));
     world
         .until_copies("all replicas are Active", timing::REPAIRED, back)
         .await?;
     let wrong = points.compare(world).await?;
-    // Stop the writes: the surplus replica is dropped only after the idle replicas were compared, and after its task
-    // has been back for as long as it was away.
+    // Stop the writes: the controller drops the surplus replica only after it has compared the replicas while they are
+    // idle, and after the task has been back for as long as it was unreachable.
     points.halt().await?;
     world
         .repaired_within("the tasks returned", since, world.size(), REPLACED)

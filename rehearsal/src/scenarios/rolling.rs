@@ -10,7 +10,7 @@ use crate::ecs::deployment::Percent;
 use crate::ecs::{agent, api};
 use crate::world::points::HEAVY;
 
-/// An environment variable that only serves to make a new revision differ. Qdrant ignores it.
+/// A dummy environment variable that makes a new revision differ from the previous one. Qdrant ignores it.
 const MARK: &str = "REVISION_OF_THE_REHEARSAL";
 
 /// The default setup of a rolling update, with task protection and the ECS API.
@@ -18,9 +18,9 @@ pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
     super::repairing::setup(setup);
     setup.longest = Duration::from_secs(420);
     setup.policy.percent = Percent { minimum, maximum };
-    // Tasks start and stop constantly, so a repair step may already be done. ECS refuses to protect a new task while it
-    // has old ones to stop. A stopping task may have to exit before its replicas have moved; a separate invariant
-    // limits how many may be missing.
+    // Allow these warnings. Tasks start and stop constantly, so a repair step may already be done. ECS refuses to
+    // protect a new task while it has old ones to stop. A stopping task may have to exit before its replicas have
+    // moved; a separate invariant limits how many replicas may be missing.
     setup
         .allowed
         .events

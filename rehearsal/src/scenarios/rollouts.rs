@@ -150,7 +150,7 @@ async fn bad_revision(world: &World, bad: Change) -> Result<(), Failure> {
     let begun = world.rolls("a broken revision was deployed and rolled back")?;
     world.fault(&[], "a broken revision is deployed");
     let revision = world.ecs.deploy(bad);
-    // With the template's unscaled timeouts this is 15 minutes.
+    // With a deployment template's production timeouts, this limit is scaled up to 15 minutes.
     let bound = Duration::from_secs(15 * 60) / crate::template::PATIENCE;
     let rolled_back = |_: &_| {
         let mut tasks = world.ecs.tasks().into_iter();

@@ -46,8 +46,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 /// The duration of a bucket outage: longer than the store timeout and the claim timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
 
-/// Time limit for the first backup after an outage. The interrupted store calls time out one after the other first, and
-/// the interrupted backup finishes or is cancelled.
+/// Time limit for the first backup after an outage. Before it can start, the interrupted store calls must time out one
+/// by one, and the interrupted backup must finish or be cancelled.
 const AFTERWARDS: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
@@ -116,7 +116,7 @@ async fn unreachable(world: &World) -> Result<(), Failure> {
 async fn out(world: &World, points: &Points, fault: Fault, what: &str) -> Result<(), Failure> {
     world.efs.set(fault);
     world.fault(&[], what);
-    // A missing status is ignored: the task may have been too busy to respond.
+    // Ignore a task that returned no status: it may have been too busy to respond.
     let disturbed = |sample: &Sample| {
         let not_ready = |view: &View| view.status.is_some() && !view.ready();
         sample.running().any(not_ready).then(|| sample.describe())

@@ -55,10 +55,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// No delay between the SIGTERMs of two tasks, so that all stop at once.
 const AT_ONCE: Duration = Duration::ZERO;
-/// A delay between SIGTERMs so short that one task is still draining when the next gets its signal.
+/// A delay between SIGTERMs that is short enough that one task is still draining when the next is signaled.
 const STAGGER: Duration = Duration::from_millis(700);
 
-/// Time limit for all tasks to exit. Unrenewed protection lasts a minute, and a task may use its whole stop timeout.
+/// Time limit for all tasks to exit. Task protection expires a minute after its last renewal, and a task may use its
+/// whole stop timeout.
 const EXIT_TIMEOUT: Duration = timing::MINUTE
     .saturating_mul(2)
     .saturating_add(STOP.saturating_mul(2));

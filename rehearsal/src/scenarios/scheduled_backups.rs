@@ -31,7 +31,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// The backup interval.
 const INTERVAL: Duration = Duration::from_secs(6);
-/// Number of intervals for which all backups are kept. The hourly, daily and monthly tiers keep one backup each.
+/// Number of backup intervals during which every backup is retained. The hourly, daily and monthly tiers keep one
+/// backup each.
 const KEPT: usize = 3;
 /// Timeout for the next backup. It spans several intervals, because one may be missed after a controller failover.
 pub(super) const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |keys| {
             setup(keys);
-            // With fewer tasks, a shard key may not span three zones.
+            // With fewer tasks, a shard key's replicas might not span three zones.
             keys.at_least = 6;
         },
         run: |world| Box::pin(run(world)),

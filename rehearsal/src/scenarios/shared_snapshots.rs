@@ -252,7 +252,7 @@ async fn listed(direct: &Direct, host: &str) -> Result<Vec<String>> {
     Ok(names.map(str::to_owned).collect())
 }
 
-/// With this patch, every snapshot that Qdrant reports must exist and be intact.
+/// The Qdrant patch that guarantees that every snapshot reported as created exists and is intact.
 const PATCH: &str = "durable-snapshot-paths";
 
 /// Takes shard snapshots, then full snapshots, on all tasks in the same second. An unpatched Qdrant does not put the

@@ -70,7 +70,7 @@ async fn script(world: &World, url: &str, key: &str) -> Result<Output> {
     std::fs::set_permissions(&aws, std::fs::Permissions::from_mode(0o700))?;
     let listener = UnixListener::bind(aws.with_extension("sock"))?;
     let mut python = Command::new(python);
-    // Nothing else is on the path, so that a real AWS CLI cannot be found.
+    // `PATH` contains only the test directory, so that the script cannot find a real AWS CLI.
     python
         .args(["-c", SCRIPT, "stack"])
         .env_clear()

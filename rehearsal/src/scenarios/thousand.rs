@@ -28,7 +28,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const TIMES: usize = 12;
 /// Every third victim is killed. The others are stopped gracefully, as ECS does.
 const KILL_EVERY: usize = 3;
-/// A killed task's record is removed after four loss timeouts, checked every half loss timeout.
+/// The controller checks for stale records twice per loss timeout, and removes a killed task's record after four loss
+/// timeouts.
 const CLEANUP_TIMEOUT: Duration = timing::LOSS.saturating_mul(7);
 /// Allowed memory growth of a task over any number of replacements, in KiB.
 const MAX_GROWTH_KIB: u64 = 24 * 1024;

@@ -127,7 +127,8 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// A total loss after which the tasks run an older Qdrant than the one that made the newest backup.
+/// Checks a total loss after a rollback, when the new tasks run an older Qdrant than the one that made the newest
+/// backup.
 async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     let older = older::beside(&world.qdrant, world.folder())?;
     let points = begin(world).await?;
@@ -167,8 +168,8 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Takes a complete backup and checks that it records the Qdrant version of `by`. Also returns the writes acknowledged
-/// before it.
+/// Takes a complete backup and checks that it records the version of the Qdrant build `by`. Also returns the writes
+/// acknowledged before the backup.
 async fn backup(
     world: &World,
     points: &Points,
@@ -193,7 +194,8 @@ async fn backup(
     Ok((backup, then))
 }
 
-/// Waits until every task has this revision. Meanwhile it writes and deletes points, and kills one task halfway.
+/// Waits until every task runs this revision. In the meantime, writes and deletes points, and kills one task halfway
+/// through.
 async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Result<(), Failure> {
     let begun = world.rolls(what)?;
     // One task is killed while another is stopping, so a shard may be down to one replica.

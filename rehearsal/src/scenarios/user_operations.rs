@@ -21,7 +21,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "drop-in-transfer",
             setup: |dry_run| {
                 setup(dry_run);
-                // Disable repairs: a move could replace the replica for which the new task reports a wrong state.
+                // Disable repairs: a replica move could replace the replica whose state the new task misreports, which
+                // would hide the bug.
                 dry_run
                     .env
                     .push(("ENTRYPOINT_REPAIR", "dry-run".to_owned()));
@@ -183,7 +184,8 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
         let both = views.any(|collection| collection.shards.len() == 2);
         both.then_some(()).context("no node has both shard keys")
     };
-    // The request hangs on the frozen node or a deadlocked one, so poll for the shard key instead of awaiting it.
+    // The request can hang on the frozen node or on a deadlocked one, so poll for the shard key instead of awaiting the
+    // response.
     let created = async {
         tokio::select! {
             Err(error) = create("b") => Err(error.into()),

@@ -40,9 +40,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const METRIC_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for a canary test on six nodes, in seconds.
 const CANARY: f64 = 2.0;
-/// A user's collection with a canary-like name. It must be repaired like any other.
+/// A user collection whose name resembles that of a canary collection. It must be repaired like any other.
 const LIKE_A_CANARY: &str = "entrypoint-canary-00000000000000aa";
-/// The collection that an interrupted canary left behind.
+/// The name of a collection left behind by an interrupted canary run.
 const LEFT_OVER: &str = "entrypoint-canary-00000000000000bb";
 
 async fn run(world: &World) -> Result<(), Failure> {

@@ -22,7 +22,7 @@ impl Collection {
     pub(crate) fn config_with_uuid(&self) -> Value {
         let mut config = self.config();
         if let Some(fields) = config.as_object_mut() {
-            // Formatted as a UUID, like Qdrant's random ones.
+            // Format the id as a UUID, to match the random UUIDs that Qdrant generates.
             let uuid = uuid::Uuid::from_u64_pair(self.uuid, self.uuid.rotate_left(32));
             fields.insert("uuid".into(), uuid.to_string().into());
         }

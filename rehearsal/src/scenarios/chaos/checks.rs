@@ -25,7 +25,7 @@ const OBJECTS: &str = "no acknowledged creation or deletion is lost";
 /// the entrypoint compares and repairs replicas, because those repairs would hide violations.
 const APPLY: Duration = Duration::from_secs(5);
 
-/// What all nodes report at one moment.
+/// The cluster state as reported by all nodes at one moment.
 pub(super) struct State {
     names: BTreeSet<String>,
     pub(super) replicas: Vec<Replica>,
@@ -104,7 +104,8 @@ impl Checks {
                     .failures
                     .push(Failure::new(OBJECTS, format!("{target} is gone")));
             }
-            // A delayed create request that arrives after the deletion leaves an empty collection or shard key.
+            // A delayed create request can arrive after the deletion and recreate the collection or shard key with no
+            // points.
             let recreated = objects.deletion_sent(name);
             let counts = |point: &BadPoint| point.differs || !recreated;
             for point in content::judge(&replicas, history)

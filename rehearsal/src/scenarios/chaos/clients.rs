@@ -26,7 +26,7 @@ const PERMANENT_KEY: &str = "permanent";
 /// Maximum number of nodes that a client tries for one write.
 const ATTEMPTS: usize = 3;
 
-/// The collection and the shard key that exist throughout a run.
+/// The write targets that exist throughout a run: one collection and one shard key.
 pub(super) fn permanent() -> [Target; 2] {
     let tenant = Target {
         collection: TENANTS.into(),
@@ -43,12 +43,12 @@ pub(super) struct PointWrite {
     pub(super) op: Op,
     pub(super) wait: bool,
     pub(super) timeout: Duration,
-    /// A named vector that an upsert sets as well.
+    /// An additional named vector for the upsert to set.
     pub(super) named_vector: Option<String>,
 }
 
 impl PointWrite {
-    /// A write that waits until it is applied.
+    /// Creates a write request with `wait=true`.
     pub(super) fn new(target: &Target, ids: Range<u64>, op: Op) -> Self {
         Self {
             target: target.clone(),

@@ -1,4 +1,4 @@
-//! The points on each replica, compared with each other and with the history of their writes.
+//! Compares the points on each replica with those on the other replicas and with the write history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Finds Active replicas that were taken out of service on nodes that no fault touched.
+//! Finds Active replicas that were deactivated on nodes that had no fault injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ pub(super) struct ReplicaId {
     pub(super) peer: u64,
 }
 
-/// Detects replicas that leave the Active state. It tracks each node's view separately: a single view only moves
-/// forward, but two views may be far apart.
+/// Detects replicas that leave the Active state. Each node's view is tracked separately, because one node's view never
+/// goes back in time, but it may lag far behind another node's.
 #[derive(Debug, Default)]
 pub(super) struct Deactivations {
     tasks: BTreeMap<u64, usize>,
@@ -41,8 +41,8 @@ impl Deactivations {
             .retain(|task, _| look.live().any(|holder| holder.task == *task));
         let mut found = BTreeMap::new();
         for viewer in look.live() {
-            // Skip learners, which replay old states. Also forget the last view of an unresponsive faulted node,
-            // because its next view may show the effects of an earlier fault.
+            // Skip learners, because they replay old states. If a faulted node is unresponsive, also discard its last
+            // view: its next view may show the effects of an earlier fault.
             let before = self.active.remove(&viewer.task).unwrap_or_default();
             let Some(collections) = viewer.collections.as_ref().filter(|_| viewer.votes()) else {
                 if !touched.contains(&viewer.task) && !before.is_empty() {
@@ -64,7 +64,8 @@ impl Deactivations {
                         if replica.active() {
                             active.insert(id);
                         } else if replica.state == "Initializing" {
-                            // Only new replicas are Initializing: a timed-out request has recreated the shard key.
+                            // Only new replicas are Initializing, so a timed-out request must have recreated the shard
+                            // key. This is not a deactivation.
                         } else if let Some(host) = host.filter(|_| before.contains(&id)) {
                             let detail = format!(
                                 "{name}/{shard} on t{host} (peer {peer}) went from Active to {} at {:.2}, \

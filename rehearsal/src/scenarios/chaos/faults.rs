@@ -1,6 +1,6 @@
-//! The faults of the chaos scenario: how they are chosen, injected and ended.
+//! The faults of the chaos scenario: how they are chosen, injected and cleared.
 //!
-//! At most two tasks are hit between two repairs, because hitting more could make data loss unavoidable.
+//! At most two tasks are faulted before the cluster is repaired, because more could make data loss unavoidable.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -95,7 +95,7 @@ impl Fault {
         }
     }
 
-    /// The number of tasks that the fault hits.
+    /// The number of tasks that the fault affects.
     fn hits(self) -> usize {
         match self.victims() {
             Some(Victims::Zone) => 2,

@@ -1,8 +1,8 @@
-//! The writes that clients sent, and which final values they permit.
+//! Records the writes that clients sent, and determines which final values are valid.
 //!
-//! A write is *superseded* when another acknowledged write began after it was acknowledged. A final
-//! value must come from a write that is not superseded. A write that failed or timed out is never
-//! superseded: it may take effect at any later time.
+//! A write is *superseded* if it was acknowledged before another acknowledged write began. A final value must come from
+//! a write that is not superseded. A write that failed or timed out is never superseded: it may take effect at any
+//! later time.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ const SHOWN: usize = 24;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
-    /// Replaces vector and payload of a point, or creates an object.
+    /// Replaces a point's vector and payload, or creates an object such as a collection.
     Upsert,
     Delete,
     /// Sets one payload field of a point, if it exists.
@@ -47,7 +47,7 @@ pub(super) struct Version {
     pub(super) set_payload: Option<Stamp>,
 }
 
-/// The writes to a set of keys. Times are seconds on the timeline.
+/// The write history of a set of keys. Times are in seconds since the start of the run.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History<K> {
     writes: Vec<Write>,

@@ -114,7 +114,7 @@ impl Layout {
             .collect()
     }
 
-    /// Everything that nodes must agree on.
+    /// The parts of the layout that all nodes must agree on.
     fn facts(&self, nodes: &BTreeMap<u64, &str>) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::new();
         for ((kind, collection, name), definition) in &self.schema {
@@ -287,7 +287,7 @@ pub(super) mod tests {
 
     #[test]
     fn agreement_on_a_degraded_shard_is_a_violation() {
-        // The fourth peer is not a running node.
+        // Too few replicas, an inactive replica, and a fourth replica on a peer that is not running must each fail.
         for states in [
             &["Active"; 2][..],
             &["Active", "Active", "Partial"],

@@ -112,7 +112,8 @@ impl Run<'_> {
         world.step(format!("fault {number}: {name}"));
         lock(&self.touched).clear();
         let (began, pause) = (world.timeline.now(), CancellationToken::new());
-        // A collection recovered from an uploaded snapshot starts with one replica, so upload only if no disk is lost.
+        // A collection recovered from an uploaded snapshot starts with one replica, so upload only if no fault will
+        // destroy a disk.
         let may_upload = !faults.iter().any(|fault| fault.removes_disks());
         let (repair_s, upload, (), ()) = join4(
             self.cause_and_repair(&faults, &name, &pause),
@@ -197,7 +198,7 @@ impl Run<'_> {
                 .filter(|task| task.stopping().is_some());
             touched.extend(stopped.map(|task| task.number));
             for (replica, detail) in deactivations.observe(&look, &touched) {
-                // The recovery of a snapshot deactivates replicas by design.
+                // Snapshot recovery deactivates replicas by design, so ignore recovered collections.
                 let recovered = [super::snapshots::PREFIX, restore::PREFIX];
                 if !recovered
                     .iter()

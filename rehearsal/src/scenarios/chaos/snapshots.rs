@@ -1,8 +1,8 @@
 //! The client that takes, downloads and uploads Qdrant's own collection snapshots.
 //!
-//! During one fault it uploads a snapshot as a new collection, using the documented upload request. During the next it
-//! takes a snapshot of that collection and deletes the collection. An upload uses either such a snapshot or one from a
-//! standalone Qdrant.
+//! During one fault, it uploads a snapshot as a new collection, using the documented upload request. During the next
+//! fault, it takes a snapshot of that collection and deletes the collection. Each upload uses either such a snapshot or
+//! one from a standalone Qdrant.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -79,7 +79,7 @@ impl<'c> Snapshots<'c> {
         if may_upload && rand::random() {
             return self.upload(node).await;
         }
-        // Snapshot the collection that clients are writing to, which must not disturb their writes.
+        // Snapshot the collection that clients are writing to. The snapshot must not disrupt their writes.
         if let Err(error) = self.take(&node, POINTS).await {
             clients
                 .world
@@ -177,7 +177,7 @@ fn holder(world: &World, collection: &str) -> Option<Arc<Task>> {
     world.ecs.task(&format!("t{}", holder.task))
 }
 
-/// What `curl --form snapshot=@NAME.snapshot` sends.
+/// Builds the multipart body that `curl --form snapshot=@NAME.snapshot` would send.
 fn form(name: &str, snapshot: &[u8]) -> Vec<u8> {
     let head = format!(
         "--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"snapshot\"; \
@@ -187,8 +187,8 @@ fn form(name: &str, snapshot: &[u8]) -> Vec<u8> {
     [head.as_bytes(), snapshot, tail.as_bytes()].concat()
 }
 
-/// Takes a snapshot on a standalone Qdrant. It has one replica and several payload indexes, each of which adds a Raft
-/// entry to the recovery.
+/// Takes a collection snapshot on a standalone Qdrant. The collection has one replica and several payload indexes, each
+/// of which adds a Raft entry when the snapshot is recovered.
 async fn single_node_snapshot(world: &World) -> Result<Vec<u8>> {
     let mut single = Bench::new(&world.qdrant, 1)?;
     let (host, direct) = (single.form(1).await?.to_string(), Direct::new()?);

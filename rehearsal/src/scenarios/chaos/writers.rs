@@ -1,7 +1,7 @@
 //! The clients that write points.
 //!
-//! A later write hides a difference that an earlier one left between replicas. The contended writes therefore keep
-//! moving to new points, so that every moment of a fault leaves final values to check.
+//! Overwriting a point hides any divergence that an earlier write left between its replicas. Concurrent writes
+//! therefore keep moving on to new points, so that writes from every stage of a fault remain to be checked.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -43,7 +43,7 @@ const OPS: [Op; 6] = [
 ];
 /// The request timeouts to choose from. The shortest expires under ordinary load; the longest outlasts a failover.
 const TIMEOUTS_MS: [u64; 4] = [40, 250, 1000, 3000];
-/// How long clients write directly to a node after it returns.
+/// How long clients write directly to a node after it comes back from a freeze or partition.
 const RETURNED: Duration = Duration::from_millis(1500);
 
 pub(super) struct Writers<'c> {
@@ -76,7 +76,8 @@ impl<'c> Writers<'c> {
         join3(self.expire(), join_all(contenders), self.batches(pause)).await;
     }
 
-    /// Writes new points through nodes that have just returned with an old view of the cluster.
+    /// Writes new points through nodes that have just come back from a freeze or partition with a stale view of the
+    /// cluster.
     pub(super) async fn through_returned(&self, tasks: &[Arc<Task>]) {
         join_all(tasks.iter().map(|task| self.through(task))).await;
     }

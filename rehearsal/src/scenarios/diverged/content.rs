@@ -1,5 +1,5 @@
-//! Replicas with the same clocks but different points are repaired from the majority while a client writes,
-//! and an alarm names the points that have no majority.
+//! Checks that replicas with the same clocks but different points are repaired from the majority while a client writes,
+//! and that an alarm lists the points on which no majority agrees.
 //!
 //! The cases simulate a late write: they write an old value to one replica through Qdrant's internal port while the
 //! controller is paused.
@@ -258,8 +258,8 @@ impl<'w> Shard<'w> {
         self.all_hold(&expected).await
     }
 
-    /// Waits until each replica holds these point versions. The alarm may clear once before that, because a comparison
-    /// that was running while the replicas were damaged finds only some of the differences.
+    /// Waits until each replica holds these point versions. The alarm may clear prematurely once, because a comparison
+    /// that was already running when the replicas were corrupted finds only some of the differences.
     async fn until_repaired(&self, expected: &Versions) -> Result<(), Failure> {
         let mut ids: BTreeSet<u64> = POINTS.chain(expected.keys().copied()).collect();
         ids.retain(|id| !BUSY.contains(id));

@@ -33,7 +33,8 @@ const BETWEEN: Duration = Duration::from_millis(1100);
 struct Announced {
     kind: Kind,
     host: String,
-    /// The shards that were Active on the task both before and after the snapshot. Others may be incomplete in it.
+    /// The shards that were Active on the task both before and after the snapshot. Other shards in the snapshot may be
+    /// incomplete.
     whole: BTreeSet<u64>,
     folder: PathBuf,
     name: String,
@@ -107,7 +108,7 @@ async fn make(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !end.is_cancelled() {
         let mut kinds = vec![Kind::Collection, Kind::Full];
-        // If the task does not list its shards, skip shard snapshots in this iteration.
+        // If listing the task's shards fails, skip shard snapshots in this iteration.
         let shards = direct.local_shards(&host, COLLECTION).await;
         kinds.extend(shards.unwrap_or_default().into_iter().map(Kind::Shard));
         for kind in kinds {

@@ -16,7 +16,7 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Loads the clocks from the replica's directory, dropping a last line truncated by a kill.
+    /// Loads the clocks from the replica's directory. Ignores the last line if a crash left it incomplete.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("clocks.jsonl");
         let text = match path.exists() {

@@ -69,7 +69,7 @@ pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
             shard_id,
         } => {
             let key = (collection, shard_id, node.id);
-            // `sync_own_replicas` later proposes to mark this replica Dead, as if it had missed a write.
+            // `sync_own_replicas` will later propose marking this replica Dead, as if it had missed a write.
             node.change(|inner| inner.disabled.insert(key, Instant::now()));
             Ok(())
         }

@@ -1,4 +1,5 @@
-//! The Protocol Buffers wire format. It shares no code with `qdrant-api`, whose messages it checks.
+//! A minimal Protocol Buffers encoder and decoder. It shares no code with `qdrant-api`, so that it checks that crate's
+//! messages independently.
 
 /// Encodes a length-delimited protobuf field.
 pub(crate) fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
