@@ -233,7 +233,7 @@ impl Pruner {
                     && (complete || deletion_rank(*entry) < IDENTIFYING_RANK)
             });
             if entries.is_empty() && !complete {
-                bail!("the backup's directory contains more than {BATCH} unrecognised files");
+                bail!("the backup's directory contains more than {BATCH} unrecognized files");
             }
             entries.sort_by_key(|entry| (deletion_rank(*entry), *entry));
             for entry in entries {

@@ -105,7 +105,7 @@ variables! {
 
     backups: BackupInterval =
         BACKUP_INTERVAL settled("ENTRYPOINT_BACKUP_INTERVAL", Group::Usual, || BackupInterval::Off,
-        "15m with several tasks, a bucket or a network file system; else off",
+        "15m; off for a single task whose store is on a local disk",
         "The interval between backups of all collections, aligned to midnight UTC.");
     keep_all: Duration = KEEP_ALL var("ENTRYPOINT_BACKUP_KEEP_ALL", Group::Usual, || ms(4 * 3_600_000),
         "How long every backup is [retained](backups.md#retention).");

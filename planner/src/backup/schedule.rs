@@ -177,7 +177,7 @@ pub enum NotDueReason {
         newest: BackupId,
     },
     /// The clock is known to be wrong.
-    #[display("this task's clock is not synchronised")]
+    #[display("this task's clock is not synchronized")]
     Unsynchronised,
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]

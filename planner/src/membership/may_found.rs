@@ -114,7 +114,7 @@ pub(crate) fn may_found(
     match previous {
         None => {
             if !store.own_heartbeat_seen {
-                let why = "this task's heartbeat has not been read back".to_owned();
+                let why = "the store does not show this task's latest heartbeat yet".to_owned();
                 return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)));
             }
             evidence::all_yield(settings, seen, store, &addresses, None)

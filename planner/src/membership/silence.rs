@@ -96,7 +96,7 @@ impl Silence {
             }
             (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
             _ if !watched.own_heartbeat_seen => {
-                Some("this task's heartbeat was not read back".to_owned())
+                Some("the store does not show this task's latest heartbeat yet".to_owned())
             }
             _ => watched.sign_of_life,
         };

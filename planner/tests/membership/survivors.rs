@@ -337,7 +337,8 @@ fn a_survivor_reports_why_it_cannot_claim() {
         let said = decision.recovery.cannot_claim.unwrap();
         assert!(said.contains(what), "{said}");
     }
-    // A missing peer that turns out to be alive blocks all survivors equally, so `cannot_claim` does not report it.
+    // `cannot_claim` reports only obstacles that are specific to this task. A missing peer that turns out to be alive
+    // blocks all survivors equally.
     let mut scene = half_lost();
     scene.rounds(COMPLETE + 2);
     survivor(&mut scene, 4, |_| {});

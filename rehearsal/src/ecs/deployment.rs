@@ -5,7 +5,7 @@
 //! service-rebalancing, task-scale-in-protection, and task-maintenance (a replacement must be running, but need not be
 //! healthy, before a retired task is stopped).
 //!
-//! Where the guide is unclear, this assumes the worst case: a stopping task frees its slot immediately, scale-in
+//! Where the guide is unclear, this assumes the worst case: a stopping task frees its slot almost at once, scale-in
 //! protection covers neither unhealthy nor retired tasks, and protection is refused as soon as more tasks than desired
 //! would be protected. Launch throttling is not modeled.
 
