@@ -541,7 +541,7 @@ fn a_listed_survivor_rejoins_with_its_data() {
     let decision = scene.round();
     acts(&decision, &expected);
     assert_eq!(decision.state, NodeState::HoldsData);
-    // If only the store shows the new generation, the task waits for a member to rejoin through.
+    // If only the store shows the new generation, the task waits until it can rejoin through a member.
     scene.at(3, Probe::Unreachable);
     waits(&scene.round(), "none of its members is reachable");
     // Without the store, another peer's cluster identity is enough evidence of the new generation.
