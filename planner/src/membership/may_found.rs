@@ -114,7 +114,7 @@ pub(crate) fn may_found(
     match previous {
         None => {
             if !store.own_heartbeat_seen {
-                let why = "this task's heartbeat has not been read back".to_owned();
+                let why = "the store does not show this task's latest heartbeat yet".to_owned();
                 return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)));
             }
             evidence::all_yield(settings, seen, store, &addresses, None)
@@ -129,7 +129,8 @@ pub(crate) fn may_found(
                     "it lists cluster members but no formed generation: {why}"
                 ))));
             }
-            // A member that cannot commit proves that a cluster existed. Its other members may be alive elsewhere.
+            // A member that cannot commit Raft entries proves that a cluster existed, and the other members may still
+            // be alive.
             if let Some(address) = evidence::stuck_member(seen)
                 && !memory.silence.complete(settings)
             {
