@@ -140,7 +140,7 @@ def main(name: str) -> None:
 
 if __name__ == "__main__":
     try:
-        require(len(sys.argv) == 2, "usage: smoke_test.py STACK")
+        require(len(sys.argv) == 2 and not sys.argv[1].startswith("-"), "usage: smoke_test.py STACK")
         main(sys.argv[1])
     except (FailedError, OSError) as failure:
         sys.exit(f"Failed: {failure}")
