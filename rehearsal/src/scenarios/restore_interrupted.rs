@@ -58,7 +58,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "resumed-manual",
-            setup: slow_store,
+            setup: |replacing| {
+                slow_store(replacing);
+                replacing.allowed.events.push("restore.replaced");
+            },
             run: |world| Box::pin(resumed(world, true)),
         },
     ],
