@@ -155,7 +155,10 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
     );
     let mut blind = scene.clone();
     blind.store().own_heartbeat_seen = false;
-    waits(&blind.wait(LOSS_TIMEOUT * 2), "this task's heartbeat");
+    waits(
+        &blind.wait(LOSS_TIMEOUT * 2),
+        "this task's latest heartbeat",
+    );
 }
 
 #[test]
