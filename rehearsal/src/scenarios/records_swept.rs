@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use super::prelude::*;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
-    name: "heartbeat records of killed tasks are removed from the store; those of live tasks stay",
-    about: "the records of killed tasks leave the store, those of the living stay",
+    name: "records-swept",
+    about: "heartbeat records of killed tasks are removed from the store; those of live tasks stay",
     cases: &[Case {
         name: "",
         setup: |setup| {
