@@ -65,12 +65,15 @@ fn state(backup: &KnownBackup) -> String {
     }
 }
 
-/// The highest verification level that every collection has passed. A failed test restore is not shown as a failure,
-/// because it applies only to the Qdrant version that ran it, and this command does not know the running version.
+/// The highest verification level that every collection has passed. A failed test restore has its own label, because it
+/// applies only to the Qdrant version that ran it, and this command does not know the running version.
 fn verification(contents: &BackupContents) -> &'static str {
     let all = contents.collections.values();
     if all.clone().any(|one| one.failed) {
         return "FAILED";
+    }
+    if all.clone().any(|one| one.test_restore_failed) {
+        return "test restore FAILED";
     }
     match all.map(|one| one.verified).min().flatten() {
         Some(VerificationLevel::L0) => "checksums",
@@ -158,10 +161,16 @@ mod tests {
     #[test]
     fn a_failed_verification_outweighs_the_levels_passed() {
         let mut contents = BackupContents::of(&sample::manifest(), &[], "");
-        for (failed, expected) in [(false, "test restore"), (true, "FAILED")] {
+        for (failed, test_restore_failed, expected) in [
+            (false, false, "test restore"),
+            (false, true, "test restore FAILED"),
+            (true, false, "FAILED"),
+            (true, true, "FAILED"),
+        ] {
             for collection in contents.collections.values_mut() {
                 collection.verified = Some(VerificationLevel::L2);
                 collection.failed = failed;
+                collection.test_restore_failed = test_restore_failed;
             }
             assert_eq!(verification(&contents), expected);
         }

@@ -79,6 +79,9 @@ pub struct BackedUpCollection {
     pub complete: bool,
     /// Whether one of the collection's files failed verification.
     pub failed: bool,
+    /// Whether one of the collection's files failed a test restore, with any Qdrant version. This is only displayed;
+    /// decisions use `failed`.
+    pub test_restore_failed: bool,
     /// The highest verification level that all files of the collection passed, with any Qdrant version.
     pub verified: Option<VerificationLevel>,
     /// Whether all files of the collection passed a test restore with the Qdrant version that would restore them.
@@ -109,6 +112,10 @@ impl BackupContents {
             failed: entry.files.iter().any(|file| {
                 Findings::of(verifications.iter().copied(), entry.index, file.shard)
                     .is_failed(repository, running)
+            }),
+            test_restore_failed: entry.files.iter().any(|file| {
+                Findings::of(verifications.iter().copied(), entry.index, file.shard)
+                    .has_failed_test_restore()
             }),
             verified: verified(entry, &verifications),
             restored: restored(entry, &verifications, running),

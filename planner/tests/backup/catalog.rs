@@ -124,7 +124,11 @@ fn failed_test_restore_by_another_version_does_not_count() {
         "1.21.0",
         &[(0, 1, Some("unknown segment"))],
     );
-    assert!(of(&[other]).is_complete());
+    let summary = of(&[other]);
+    assert!(summary.is_complete());
+    // The failure is still recorded for `backup list`.
+    assert!(summary.collections[&name("articles")].test_restore_failed);
+    assert!(!summary.collections[&name("notes")].test_restore_failed);
     let ours = verification(
         VerificationLevel::L2,
         "1.19.0",

@@ -83,6 +83,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
             let standing = BackedUpCollection {
                 complete,
                 failed,
+                test_restore_failed: false,
                 verified: verified.filter(|_| complete),
                 restored: false,
             };

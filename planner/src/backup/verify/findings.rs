@@ -43,6 +43,12 @@ impl<'a> Findings<'a> {
         })
     }
 
+    /// Whether the file failed a test restore with any Qdrant version.
+    pub(crate) fn has_failed_test_restore(&self) -> bool {
+        let mut all = self.0.iter();
+        all.any(|(record, failed)| *failed && record.level == VerificationLevel::L2)
+    }
+
     /// The times of the checksum (`l0`) failures that are not followed by a strictly later successful read.
     pub(super) fn standing_failures(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
