@@ -93,6 +93,8 @@ pub enum Reason {
     Unverified(String),
     /// This peer is no longer a member of the cluster.
     Removed(String),
+    /// Qdrant's consensus thread has stopped, and the cause is not known yet.
+    ConsensusStopped,
     /// Raft cannot commit, and this disk holds no collections.
     Stuck,
     /// Quorum is lost, and this task is the most up-to-date survivor.
@@ -222,6 +224,9 @@ impl fmt::Display for Reason {
                 )
             }
             Self::Removed(what) => write!(f, "this peer is no longer part of the cluster: {what}"),
+            Self::ConsensusStopped => {
+                f.write_str("Qdrant's consensus thread has stopped; check Qdrant's log for the cause")
+            }
             Self::Stuck => {
                 f.write_str("Raft cannot commit, and this task holds no collections")
             }

@@ -115,11 +115,11 @@ fn consensus_stopped(
     }
     memory.calm = Duration::ZERO;
     memory.consensus_stops = memory.consensus_stops.saturating_add(1).min(STOPS);
-    let why = "its consensus thread has stopped".to_owned();
     if memory.consensus_stops >= STOPS && memory.verdict.is_none() {
-        memory.verdict = Some(MustNotRun::Stopped(why.clone()));
+        let why = "its consensus thread has stopped".to_owned();
+        memory.verdict = Some(MustNotRun::Stopped(why));
     }
-    Some(leave(seen, Reason::Removed(why)))
+    Some(leave(seen, Reason::ConsensusStopped))
 }
 
 /// Concludes that this peer was removed if a majority of the members has not listed it for long enough.

@@ -403,8 +403,10 @@ fn a_stopped_consensus_is_killed_at_once() {
     let mut scene = with_two_members(Scene::member());
     scene.rounds(3);
     scene.qdrant().consensus_stopped = true;
-    acts(&scene.round(), &Action::Kill);
-    // The removal is detected again once a majority of the members reports it.
+    let decision = scene.round();
+    acts(&decision, &Action::Kill);
+    assert_eq!(decision.reason, Reason::ConsensusStopped);
+    // The removal is detected once a majority of the members reports it.
     unlist_us(&mut scene);
     scene.seen.child = Child::Stopped;
     let decision = scene.rounds(3);
