@@ -32,6 +32,8 @@ pub enum Alarm {
     },
     /// This peer was removed from the cluster while it held data. The data is kept.
     RemovedWithData,
+    /// This task's bootstrap claim was lost or abandoned after a client created collections on it. The data is kept.
+    ClaimFailedWithData,
     /// An address has been responding without a valid node report for the claim timeout.
     Unreadable(String),
     /// The current generation does not descend from the one on this disk.
@@ -102,7 +104,7 @@ impl Alarm {
             Self::Contradiction(_) | Self::BrokenChain(_) => AlarmName::ClustersContradict,
             Self::ClusterLost { .. } => AlarmName::ClusterLost,
             Self::RestoreNeeded { .. } => AlarmName::RestoreWaits,
-            Self::RemovedWithData => AlarmName::DataFenced,
+            Self::RemovedWithData | Self::ClaimFailedWithData => AlarmName::DataFenced,
             Self::Unreadable(_) => AlarmName::NodeUnreadable,
             Self::QuorumLost { .. } => AlarmName::QuorumLost,
             Self::QuorumRecovery { .. } => AlarmName::QuorumRecovery,
@@ -164,6 +166,9 @@ impl fmt::Display for Alarm {
             }
             Self::RemovedWithData => f.write_str(
                 "this peer was removed from the cluster while its disk holds collections; the data is kept and Qdrant stays stopped; stop the task when you no longer need the data",
+            ),
+            Self::ClaimFailedWithData => f.write_str(
+                "this task's claim to bootstrap a cluster was lost or abandoned, but its disk holds collections that a client created by connecting directly; the data is kept and Qdrant stays stopped; save the data if you need it, then stop the task",
             ),
             Self::Unreadable(what) => write!(
                 f,

@@ -184,7 +184,7 @@ fn discard_claim(seen: &Observation, why: DiscardReason, reason: Reason) -> Deci
     match seen.child {
         Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, reason),
         _ if seen.disk.collections => {
-            Decision::wait(Phase::Fenced, reason).alarm(Alarm::RemovedWithData)
+            Decision::wait(Phase::Fenced, reason).alarm(Alarm::ClaimFailedWithData)
         }
         Child::Stopped | Child::Backoff(_) => {
             Decision::act(Phase::Fenced, Action::Discard(why), reason)

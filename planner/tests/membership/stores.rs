@@ -97,7 +97,8 @@ fn an_outcome_that_names_another_claim_forms_nothing() {
     let decision = scene.round();
     acts(&decision, &Action::Wait);
     assert_eq!(decision.state, NodeState::HoldsData);
-    assert!(alarmed(&decision, |a| *a == Alarm::RemovedWithData));
+    assert!(alarmed(&decision, |a| *a == Alarm::ClaimFailedWithData));
+    assert!(!alarmed(&decision, |a| *a == Alarm::RemovedWithData));
     assert!(may_discard(&ground, &scene.seen.disk, false, &scene.seen.store).is_err());
 }
 
