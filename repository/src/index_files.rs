@@ -99,8 +99,11 @@ impl Repository {
         // If a pack is listed twice, prefer the entry under which the pack is retained longer.
         let rank = |pack: &Packed, marked: bool| (!marked, !pack.blobs.is_empty(), pack.time);
         for id in self.list_index(&BTreeSet::new())? {
-            let index = self.index(id)?;
-            let index = index.ok_or_else(|| self.damaged(Kind::Index.path(id)))?;
+            let Some(index) = self.index(id)? else {
+                // This is not corruption: another prune has replaced the file since the listing.
+                let why = "the index of the backup repository is being rewritten; try again";
+                return Err(Error::Files(why.into()));
+            };
             let listings = index.listings().collect();
             files.push(IndexFile { id, listings });
             for (pack, marked) in index.into_packs() {

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
-use repository::{Fault, Files, Id, Kind, OPEN, Repository};
+use repository::{Error, Fault, Files, Id, Kind, OPEN, Patience, Repository};
 use tempfile::TempDir;
 
 use super::common::{Folder, noise, restic};
-use super::{MIB, keep, open, prune, read, write};
+use super::{MIB, keep, later, open, prune, read, write};
 
 #[derive(Clone, Copy, Default)]
 struct Calls {
@@ -301,6 +301,22 @@ fn the_index_is_complete_when_all_listed_files_are_replaced_before_they_are_read
         }
     });
     assert_eq!(write(&ours, b"one").added, 0);
+}
+
+#[test]
+fn a_prune_does_not_report_a_replaced_index_file_as_corrupt() {
+    let dir = TempDir::new().unwrap();
+    let other = open(dir.path());
+    write(&other, b"one");
+    write(&other, b"two");
+    let ours = open_with_hook(dir.path(), move |listing| {
+        if listing == 2 {
+            prune(&other, 1);
+        }
+    });
+    let error = ours.prune(later(1), Patience::default()).unwrap_err();
+    assert!(matches!(error, Error::Files(_)), "{error}");
+    prune(&ours, 1);
 }
 
 #[test]
