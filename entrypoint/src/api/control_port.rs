@@ -31,6 +31,7 @@ use crate::events;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
 use crate::platform::tls::{Port, Tls};
 use crate::repair::content::digest;
+use crate::repair::shown_plan;
 use crate::runtime::pause;
 use crate::runtime::pause::PauseError;
 use crate::runtime::status::SharedStatus;
@@ -234,7 +235,8 @@ async fn status(State(shared): State<Shared>) -> Response {
 
 async fn plan(State(shared): State<Shared>) -> Response {
     let shared_status = shared.shared_status.borrow();
-    let mut plan = shared_status.status.controller.plan.clone();
+    let mut plan = shown_plan::of_follower(&shared_status.status)
+        .unwrap_or_else(|| shared_status.status.controller.plan.clone());
     if let Some(plan) = plan.as_object_mut() {
         plan.insert(
             "divergence".to_owned(),

@@ -65,7 +65,8 @@ struct Divergence {
 /// `plan` is `None` until the task knows whether it is the controller.
 pub(super) fn render(plan: Option<&Plan>) -> String {
     let Some(plan) = plan else {
-        return "This task has no repair plan yet.\n".to_owned();
+        return "This task has no repair plan yet. Only the Raft leader plans repairs.\n"
+            .to_owned();
     };
     let mut lines = match (&plan.why, plan.is_controller) {
         (Some(why), false) => vec![format!(
@@ -181,7 +182,10 @@ mod tests {
 
     #[test]
     fn a_task_without_a_plan_explains_why() {
-        assert_eq!(rendered(Value::Null), "This task has no repair plan yet.\n");
+        assert_eq!(
+            rendered(Value::Null),
+            "This task has no repair plan yet. Only the Raft leader plans repairs.\n"
+        );
         let follower = rendered(json!({"steward": false, "why": "reason", "divergence": null}));
         assert!(
             follower.starts_with("This task is not the controller: reason."),

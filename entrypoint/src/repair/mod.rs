@@ -15,7 +15,7 @@ mod recheck;
 mod remove_stopping_peer;
 pub(crate) mod service_view;
 mod shard_sizes;
-mod shown_plan;
+pub(crate) mod shown_plan;
 mod stale_records;
 mod user_recoveries;
 

@@ -7,10 +7,23 @@ use planner::repair::waiting::Waiting;
 use serde_json::{Value, json};
 
 use crate::config::RepairMode;
+use crate::runtime::status::Status;
 
 /// The plan output of a task that is not the controller.
 pub(crate) fn idle() -> Value {
     json!({ "steward": false, "why": "another task is the Raft leader" })
+}
+
+/// The plan output of a follower, which names the leader. `None` unless another peer is known to be the leader.
+pub(crate) fn of_follower(status: &Status) -> Option<Value> {
+    let leader = status.seen.raft.as_ref()?.leader?;
+    if status.peer_id == Some(leader) {
+        return None;
+    }
+    let peer = status.peers.iter().find(|peer| peer.id == leader);
+    let at = peer.map_or_else(String::new, |peer| format!(" at {}", peer.uri));
+    let why = format!("only the Raft leader plans repairs, and the leader is peer {leader}{at}");
+    Some(json!({ "steward": false, "why": why }))
 }
 
 /// The plan output of a controller that cannot observe the cluster.

@@ -228,6 +228,33 @@ async fn the_page_needs_no_key_and_contains_no_data() {
 }
 
 #[tokio::test]
+async fn the_plan_of_a_follower_names_the_leader() {
+    let leader = planner::ids::PeerId(7);
+    let mut one = shared_status();
+    one.status.peer_id = Some(planner::ids::PeerId(8));
+    one.status.seen.raft = Some(crate::runtime::status::Raft {
+        term: 1,
+        commit: 9,
+        committed: Instant::now(),
+        pending: 0,
+        leader: Some(leader),
+        failing: 0,
+    });
+    one.status.peers = vec![crate::runtime::status::Peer {
+        id: leader,
+        uri: "http://127.0.0.1:6335".to_owned(),
+    }];
+    let (base, sender) = start(one, &[], TIMEOUT).await;
+    let (_, text) = get(format!("{base}/v1/plan"), None).await;
+    let body: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(body["steward"], json!(false));
+    assert!(text.contains("peer 7 at http://127.0.0.1:6335"), "{text}");
+    // A leader that has not planned yet is not described as a follower.
+    sender.send_modify(|shared_status| shared_status.status.peer_id = Some(leader));
+    assert_eq!(get(format!("{base}/v1/plan"), None).await.1, "null");
+}
+
+#[tokio::test]
 async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
     let mut one = shared_status();
     let raft = crate::runtime::status::Raft {
