@@ -5,6 +5,7 @@ use crate::decision::{Alarm, Reason};
 use crate::ids::GenerationId;
 use crate::membership::evidence;
 use crate::membership::memory::TaskMemory;
+use crate::membership::silence::OWN_HEARTBEAT_UNSEEN;
 use crate::observation::{Observation, Store};
 use crate::records::ClaimMode;
 use crate::settings::Settings;
@@ -114,7 +115,7 @@ pub(crate) fn may_found(
     match previous {
         None => {
             if !store.own_heartbeat_seen {
-                let why = "the store does not show this task's latest heartbeat yet".to_owned();
+                let why = OWN_HEARTBEAT_UNSEEN.to_owned();
                 return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)));
             }
             evidence::all_yield(settings, seen, store, &addresses, None)

@@ -10,6 +10,10 @@ use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::settings::Settings;
 
+/// Why this task's view of the store may be stale.
+pub(crate) const OWN_HEARTBEAT_UNSEEN: &str =
+    "the store does not show this task's latest heartbeat yet";
+
 /// Adds `step` to a timer, capped at `limit` so that equivalent states compare equal in the model checker.
 pub(crate) fn count(sum: Duration, step: Duration, limit: Duration) -> Duration {
     (sum + step).min(limit)
@@ -95,9 +99,7 @@ impl Silence {
                 Some("the loss timeout has just started".to_owned())
             }
             (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
-            _ if !watched.own_heartbeat_seen => {
-                Some("the store does not show this task's latest heartbeat yet".to_owned())
-            }
+            _ if !watched.own_heartbeat_seen => Some(OWN_HEARTBEAT_UNSEEN.to_owned()),
             _ => watched.sign_of_life,
         };
         self.subject = watched.subject;
