@@ -23,7 +23,8 @@ const DECISION: Duration = Duration::from_secs(30);
 /// The delay before a retry. A replica that rejected the write because it was behind catches up in about this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The error for a write that must be retried although no replica has failed.
+/// The error for a write that must be retried although no replica has failed. Other nodes match this text, including
+/// those of earlier releases, so it must not change.
 const AGAIN: &str = "The copies of this shard changed while it was written to";
 
 /// The error for a write that timed out waiting for Raft. It does not mean that another replica has failed.
@@ -58,6 +59,11 @@ impl Rounds {
 }
 
 impl ShardReplicaSet {
+    /// Runs a write, and cancels it when the collection is deleted (see [`holders::until_deleted`]).
+    pub(crate) async fn until_deleted<T>(&self, write: impl Future<Output = CollectionResult<T>>) -> CollectionResult<T> {
+        holders::until_deleted(&self.collection_id, write).await
+    }
+
     pub(super) fn again(&self) -> CollectionError {
         CollectionError::service_error(format!(
             "{AGAIN} ({}:{}), or this node has not caught up with the cluster. The write is not acknowledged. Please retry",

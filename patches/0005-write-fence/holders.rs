@@ -9,12 +9,14 @@ use std::sync::LazyLock;
 
 use api::grpc::raft_position;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use crate::operations::types::{CollectionError, CollectionResult};
 use crate::shards::CollectionId;
 use crate::shards::replica_set::replica_set_state::ReplicaState;
 use crate::shards::shard::{PeerId, ShardId};
 
+/// Other nodes match this text, including those of earlier releases, so it must not change.
 const REFUSED: &str = "Refused: the sender has to apply Raft entry ";
 
 /// The in-memory fencing state of one shard.
@@ -35,6 +37,9 @@ struct Holders {
 type Shards = HashMap<CollectionId, HashMap<ShardId, Holders>>;
 
 static SHARDS: LazyLock<RwLock<Shards>> = LazyLock::new(RwLock::default);
+
+/// Notified after a collection has been removed from [`SHARDS`].
+static DELETIONS: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
 
 fn change(collection: &str, shard: ShardId, change: impl FnOnce(&mut Holders)) {
     let mut shards = SHARDS.write();
@@ -86,7 +91,7 @@ pub fn begin_to_fill(collection: &str, shard: ShardId) {
 /// starts. Otherwise that transfer would wait for the download, which never ends if its source is frozen.
 ///
 /// # Errors
-/// `download` fails, or a later transfer has started.
+/// `download` fails, a later transfer has started, or the collection is deleted.
 pub async fn until_replaced<T, E: From<CollectionError>>(
     collection: &str,
     shard: ShardId,
@@ -101,11 +106,32 @@ pub async fn until_replaced<T, E: From<CollectionError>>(
     let mut changes = raft_position::applied();
     let replaced = async { changes.wait_for(replaced).await.is_ok() };
     tokio::select! {
-        result = download => result,
+        result = until_deleted(collection, download) => result,
         true = replaced => {
             let why = format!("A newer transfer into shard {collection}:{shard} has started");
             Err(CollectionError::pre_condition_failed(why).into())
         }
+    }
+}
+
+/// Runs a request to one of the collection's shards, and cancels it when the collection is deleted.
+///
+/// The Raft entry that deletes a collection waits until no request uses it. Without the cancellation, a request that
+/// waits for Raft would block Raft, and with it every other collection, until the request times out. The request need
+/// not be cancel safe, because the data that it changes is being deleted.
+///
+/// # Errors
+/// `request` fails, or the collection is deleted.
+pub async fn until_deleted<T, E: From<CollectionError>>(
+    collection: &str,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let mut deletions = DELETIONS.subscribe();
+    let deleted = async { deletions.wait_for(|()| !SHARDS.read().contains_key(collection)).await.is_ok() };
+    tokio::select! {
+        biased;
+        result = request => result,
+        true = deleted => Err(CollectionError::not_found(format!("Collection `{collection}`")).into()),
     }
 }
 
@@ -121,9 +147,10 @@ pub fn complete_since(collection: &str, shard: ShardId) -> u64 {
     holders.map_or(0, |holders| holders.since.max(holders.filled_since))
 }
 
-/// Drops the state of a deleted collection.
+/// Drops the state of a deleted collection, and cancels its requests (see [`until_deleted`]).
 pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
+    DELETIONS.send_replace(());
 }
 
 /// Records whether Raft lists a transfer from this node that started before a restart. Raft may be about to finish that
@@ -202,6 +229,20 @@ mod tests {
 
     fn refused(applied: u64) -> Option<u64> {
         refused_until(&check("c", 0, applied).err()?)
+    }
+
+    #[tokio::test]
+    async fn deleting_a_collection_cancels_only_its_requests() {
+        use futures::FutureExt as _;
+        let waiting = |collection| {
+            set_all(collection, 0, &HashMap::new());
+            Box::pin(until_deleted(collection, std::future::pending::<CollectionResult<()>>()))
+        };
+        let (mut deleted, mut kept) = (waiting("deleted"), waiting("kept"));
+        assert!(deleted.as_mut().now_or_never().is_none());
+        forget("deleted");
+        assert!(matches!(deleted.now_or_never(), Some(Err(CollectionError::NotFound { .. }))));
+        assert!(kept.as_mut().now_or_never().is_none());
     }
 
     // All cases are in one test, because the Raft position is process-wide state.

@@ -37,7 +37,8 @@ impl Collection {
             return Err(CollectionError::not_found(format!("Shard {shard}")));
         };
         let update = async move {
-            replicas.update_with_consistency(operation.operation, wait, timeout, ordering, false, hardware).await
+            let update = replicas.update_with_consistency(operation.operation, wait, timeout, ordering, false, hardware);
+            replicas.until_deleted(Box::pin(update)).await
         };
         self.update_runtime.spawn(raft_position::answer(raft_position::sender(), update)).await?
     }

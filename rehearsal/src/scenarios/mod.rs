@@ -7,6 +7,7 @@ mod chaos;
 mod collections_uneven;
 mod corrupt_backup;
 mod daily_shutdown;
+mod delete_under_writers;
 mod deployments;
 mod diverged;
 mod dns_faults;
@@ -207,6 +208,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &qdrant_faults::QDRANT_HANGS,
     &unhealthy::SCENARIO,
     &user_operations::SCENARIO,
+    &delete_under_writers::SCENARIO,
     &quorum_loss::ADDRESSES_CHANGE,
     &quorum_loss::HALF_LOST,
     &quorum_loss::TWO_ZONE_LOSS,
@@ -218,6 +220,17 @@ pub(crate) const ALL: &[&Scenario] = &[
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+
+    #[test]
+    fn names_are_single_words_for_the_command_line() {
+        for scenario in super::ALL {
+            let cases = scenario.cases.iter().map(|case| case.name);
+            for name in cases.chain([scenario.name]) {
+                let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
+                assert!(name.chars().all(allowed), "{name}");
+            }
+        }
+    }
 
     #[test]
     fn names_are_unique() {
