@@ -66,6 +66,11 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 fn setup(setup: &mut Setup) {
     frequent_backups_with_faults(setup);
     setup.breakable_store = true;
+    // Use the templates' value. The rehearsal's default leaves a final backup so little time that a few backups on a
+    // slow store would rightly raise the alarm that it will not finish.
+    setup
+        .env
+        .push(("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()));
     let events = ["store.*", "action.failed", "set.kept", "set.incomplete"];
     setup.allowed.events.extend(events);
 }

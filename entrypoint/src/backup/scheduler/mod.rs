@@ -54,7 +54,7 @@ const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 /// The alarm text for a final backup that is likely to time out. The text is constant, because any change to it would
 /// count as a new alarm.
 const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish within the stop timeout, based on how \
-                     long the newest backup took: if all tasks are stopped, writes since the newest backup are lost. \
+                     long recent backups took: if all tasks are stopped, writes since the newest backup are lost. \
                      Raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
 /// The configuration of the backup scheduler.
