@@ -105,7 +105,12 @@ fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
     // A live peer that has not reported may still be loading a snapshot.
     loaded.remove(&PeerId(2));
     assert!(may_interrupt(&view, &loaded).is_err());
-    assert_eq!(may_interrupt(&with_dead(&[2]), &loaded), Ok(()));
+    // So may a dead peer, which can activate its replica until it is removed from Raft.
+    let mut view = with_dead(&[2]);
+    let refusal = may_interrupt(&view, &loaded).unwrap_err().to_string();
+    assert!(refusal.contains("dead peer 2"), "{refusal}");
+    view.peers.remove(&PeerId(2));
+    assert_eq!(may_interrupt(&view, &loaded), Ok(()));
 }
 
 #[test]

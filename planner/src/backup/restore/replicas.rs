@@ -113,14 +113,17 @@ pub fn all_loads_ended(
 }
 
 /// Checks that a half-restored collection can be deleted now, because no peer is still loading a replica. Qdrant stops
-/// applying the Raft log until the snapshot recoveries of a deleted collection have ended.
+/// applying the Raft log until the snapshot recoveries of a deleted collection have ended. A load also ends by
+/// activating its replica by the collection's name, so a dead peer that returns would add an empty Active replica to
+/// a collection that has been re-created since. Qdrant rejects that only from a peer that was removed.
 ///
 /// # Errors
-/// The live peer that has not reported, or is still loading.
+/// The peer that is dead, has not reported, or is still loading.
 pub fn may_interrupt(
     view: &ClusterView,
     reports: &BTreeMap<PeerId, Loads>,
 ) -> Result<(), Obstacle> {
+    dead_peers_are_removed(view)?;
     no_live_peer_loads(view, reports, |state| *state == LoadState::Running)
 }
 
