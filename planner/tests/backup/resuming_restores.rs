@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::restore::replicas::{
-    Load, LoadState, Loads, all_loads_ended, has_lost_holder, may_interrupt, may_load, may_resume,
+    Load, LoadState, Loads, all_loads_ended, dead_voters, has_lost_holder, may_interrupt,
+    may_keep_loading, may_load, may_resume,
 };
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -111,6 +112,19 @@ fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
     assert!(refusal.contains("dead peer 2"), "{refusal}");
     view.peers.remove(&PeerId(2));
     assert_eq!(may_interrupt(&view, &loaded), Ok(()));
+}
+
+#[test]
+fn only_a_voter_that_dies_during_a_batch_interrupts_its_loads() {
+    let before = dead_voters(&with_dead(&[2]).peers);
+    let verdict = |view: &ClusterView| may_keep_loading(&before, &dead_voters(&view.peers));
+    assert_eq!(verdict(&cluster()), Ok(()));
+    assert_eq!(verdict(&with_dead(&[2])), Ok(()));
+    let mut view = with_dead(&[2, 3]);
+    let refusal = verdict(&view).unwrap_err().to_string();
+    assert!(refusal.contains("dead peer 3"), "{refusal}");
+    view.peers.get_mut(&PeerId(3)).unwrap().voter = false;
+    assert_eq!(verdict(&view), Ok(()));
 }
 
 #[test]

@@ -63,6 +63,8 @@ pub(super) struct Batch<'a> {
     /// each replica would take quadratic time.
     pub(super) identities: Coalesced<BTreeMap<String, CollectionIdentity>>,
     pub(super) survey: Coalesced<ClusterView>,
+    /// The voters that were already dead when the batch began.
+    pub(super) dead_voters: BTreeSet<PeerId>,
     loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
 }
 
@@ -195,6 +197,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
             creations: Semaphore::new(CREATIONS),
             identities: Coalesced::default(),
             survey: Coalesced::default(),
+            dead_voters: self.context.dead_voters(),
             loads: Mutex::default(),
         };
         let restores = sources.iter().map(|source| {

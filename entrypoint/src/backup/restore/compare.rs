@@ -34,7 +34,13 @@ impl CollectionRestore<'_> {
                         "the replicas of {name} have moved, or a peer that holds one is dead"
                     )));
                 }
-                Ok(view) => self.compare_once(&view, holders, uuid).await,
+                Ok(view) => {
+                    // Do not wait here for a dead peer's removal, because this collection blocks it.
+                    if self.resumed.is_some() {
+                        replicas::dead_peers_are_removed(&view)?;
+                    }
+                    self.compare_once(&view, holders, uuid).await
+                }
                 Err(failed) => Err(failed),
             };
             let is_late = began.elapsed() > SETTLE;

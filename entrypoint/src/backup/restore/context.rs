@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use planner::backup::restore::everything::Uuids;
-use planner::ids::{GenerationId, StoreId, Token};
+use planner::backup::restore::replicas;
+use planner::ids::{GenerationId, PeerId, StoreId, Token};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
@@ -201,6 +202,15 @@ impl RestoreContext {
             generation,
         )
         .await?)
+    }
+
+    /// The dead voters according to the latest iteration of the reconcile loop.
+    pub(super) fn dead_voters(&self) -> BTreeSet<PeerId> {
+        let leadership = self.leadership.borrow();
+        leadership
+            .as_ref()
+            .map(|leader| replicas::dead_voters(&leader.peers))
+            .unwrap_or_default()
     }
 
     /// Waits for the next iteration of the reconcile loop, which brings new observations.

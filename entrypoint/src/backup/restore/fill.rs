@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
 use planner::backup::restore::everything::Holders;
-use planner::backup::restore::replicas::{LoadState, Loads};
+use planner::backup::restore::replicas::{self, LoadState, Loads};
 use planner::ids::PeerId;
 use planner::records::backup::FileEntry;
 use planner::repair::cluster_view::ClusterView;
@@ -147,7 +147,13 @@ impl CollectionRestore<'_> {
         let loads = pending
             .iter()
             .map(|(file, peer)| self.load(&info, file, *peer, uuid, caller));
-        for ((file, peer), state) in pending.iter().zip(join_all(loads).await) {
+        let states = tokio::select! {
+            biased;
+            // The holders finish their running loads, and the next step resumes the collection, as after an election.
+            why = self.until_a_voter_dies(), if caller == Caller::Holder => return Err(why),
+            states = join_all(loads) => states,
+        };
+        for ((file, peer), state) in pending.iter().zip(states) {
             let why = match state {
                 Ok(LoadState::Loaded) => continue,
                 Ok(LoadState::Failed(why)) => {
@@ -167,6 +173,19 @@ impl CollectionRestore<'_> {
             )));
         }
         Ok(())
+    }
+
+    /// Returns once the loads must make way for repair to remove a dead voter.
+    async fn until_a_voter_dies(&self) -> StepError {
+        loop {
+            let now = self.context.dead_voters();
+            if let Err(why) = replicas::may_keep_loading(&self.batch.dead_voters, &now) {
+                return why.into();
+            }
+            if let Err(stopped) = self.context.next_iteration().await {
+                return stopped;
+            }
+        }
     }
 
     async fn load(

@@ -5,7 +5,7 @@
 //! are requested only once a collection has its shard keys and indexes, so any reported load also proves that the
 //! collection needs nothing but data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use super::everything::Holders;
 use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
-use crate::repair::cluster_view::{ClusterView, Collection};
+use crate::repair::cluster_view::{ClusterView, Collection, Peer};
 
 /// How many collections are restored at a time.
 pub const BATCH: usize = 32;
@@ -83,6 +83,30 @@ pub fn has_lost_holder(view: &ClusterView, holders: &Holders) -> bool {
 fn is_gone(view: &ClusterView, peer: PeerId) -> bool {
     view.liveness(peer)
         .is_none_or(|liveness| liveness.is_dead())
+}
+
+/// The dead peers that count against the quorum.
+pub fn dead_voters(peers: &BTreeMap<PeerId, Peer>) -> BTreeSet<PeerId> {
+    peers
+        .iter()
+        .filter(|(_, peer)| peer.voter && peer.liveness.is_dead())
+        .map(|(id, _)| *id)
+        .collect()
+}
+
+/// Checks that a batch may keep loading replicas, given the [`dead_voters`] when it began and now. Repair removes no
+/// peer while a collection is being loaded, which can take hours. A voter that was already dead does not interrupt the
+/// batch: repair had its chance to remove it, and every following batch would be interrupted too.
+///
+/// # Errors
+/// The voter that has died since the batch began.
+pub fn may_keep_loading(before: &BTreeSet<PeerId>, now: &BTreeSet<PeerId>) -> Result<(), Obstacle> {
+    match now.difference(before).next() {
+        Some(peer) => {
+            Err(format!("the restore continues once dead peer {peer} is removed from Raft").into())
+        }
+        None => Ok(()),
+    }
 }
 
 /// Checks that no dead peer is still in Raft. A dead peer may only be frozen or partitioned. If it returns and finishes
