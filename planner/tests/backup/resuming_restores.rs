@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use planner::backup::restore::replicas::{
     Load, LoadState, Loads, all_loads_ended, dead_voters, has_lost_holder, may_interrupt,
-    may_keep_loading, may_load, may_resume,
+    may_keep_loading, may_load, may_resume, waits_for_moves,
 };
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::repair::cluster_view::ClusterView;
+use planner::repair::cluster_view::{ClusterView, Transfer};
 use planner::repair::liveness::Liveness;
 
 use crate::sample::{cluster, collection};
@@ -125,6 +125,24 @@ fn only_a_voter_that_dies_during_a_batch_interrupts_its_loads() {
     assert!(refusal.contains("dead peer 3"), "{refusal}");
     view.peers.get_mut(&PeerId(3)).unwrap().voter = false;
     assert_eq!(verdict(&view), Ok(()));
+}
+
+#[test]
+fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
+    let (large, just_now) = (1 << 30, Duration::from_secs(1));
+    let mut view = cluster();
+    assert!(!waits_for_moves(&view, large, just_now));
+    collection(&mut view, "notes").transfers.push(Transfer {
+        shard: ShardId(0),
+        from: PeerId(1),
+        to: PeerId(4),
+        sync: false,
+        files: true,
+        stalled: Duration::ZERO,
+    });
+    assert!(waits_for_moves(&view, large, just_now));
+    assert!(!waits_for_moves(&view, 1 << 20, just_now));
+    assert!(!waits_for_moves(&view, large, Duration::from_secs(60)));
 }
 
 #[test]

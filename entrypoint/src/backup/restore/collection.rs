@@ -278,9 +278,10 @@ impl CollectionRestore<'_> {
                 Ok(everything::replicas_are_placed(&view, name, entry)?)
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);
+            let is_queued = self.waits_for_moves(last_move.elapsed());
             let why = match holders {
                 // The first repair plan may predate the collection, so require the same placement after two plans.
-                Ok(now) if self.context.repair_is_idle_since(since) => {
+                Ok(now) if !is_queued && self.context.repair_is_idle_since(since) => {
                     if before.is_some_and(|(seen, _)| seen == now) {
                         return Ok(now);
                     }
@@ -295,11 +296,23 @@ impl CollectionRestore<'_> {
                     "replica placement for {name} has not finished: {why}"
                 )));
             }
-            if self.context.repair_is_active() {
+            if is_queued || self.context.repair_is_active() {
                 before = None;
             }
             self.context.next_iteration().await?;
         }
+    }
+
+    /// Whether repair may still move this collection's empty replicas once its current transfer has ended.
+    fn waits_for_moves(&self, since_last_move: Duration) -> bool {
+        let files = self.source.entry.files.iter();
+        let largest = files.map(|file| file.bytes).max().unwrap_or(0);
+        let shared_status = self.context.shared_status.borrow();
+        let planned_from = shared_status.status.controller.cluster.as_deref();
+        self.resumed.is_none()
+            && planned_from.is_some_and(|cluster| {
+                replicas::waits_for_moves(&cluster.view, largest, since_last_move)
+            })
     }
 
     fn batch_placement(&self, view: &ClusterView) -> Vec<(ShardId, PeerId)> {

@@ -5,6 +5,7 @@
 //! are requested only once a collection has its shard keys and indexes, so any reported load also proves that the
 //! collection needs nothing but data.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,10 @@ use crate::repair::cluster_view::{ClusterView, Collection, Peer};
 
 /// How many collections are restored at a time.
 pub const BATCH: usize = 32;
+/// A shard whose backup file is smaller than this is about as cheap to move after it is loaded as before.
+const SMALL_FILE_BYTES: u64 = 32 << 20;
+/// Moving an empty replica takes less than this. A longer transfer is copying data, and may take hours.
+const EMPTY_MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The progress of loading a backup file into one replica, as reported by the replica's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +78,20 @@ pub fn may_resume(
         }
     }
     Ok(())
+}
+
+/// Whether a new collection should stay empty for now, although the repair plan made from `planned_from` has no
+/// actions. Repair moves one replica at a time, so during a transfer its plan is empty even if this collection is next.
+/// `largest_file` is the size of the collection's largest backup file, and `since_last_move` is the time since the
+/// placement of its batch last changed.
+pub fn waits_for_moves(
+    planned_from: &ClusterView,
+    largest_file: u64,
+    since_last_move: Duration,
+) -> bool {
+    largest_file >= SMALL_FILE_BYTES
+        && since_last_move < EMPTY_MOVE_TIMEOUT
+        && planned_from.transfers().next().is_some()
 }
 
 /// Whether one of `holders` is dead or removed, so that repair must replace its replicas before the restore continues.
