@@ -487,7 +487,9 @@ impl BackupStore {
     ) -> Result<Vec<String>, StoreError> {
         let call = Call::new(Op::Write, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
-        self.shared.mending.write(call, move || restic.mend()).await
+        // Leave half of the time for loading the index and for the listings that are still running.
+        let mend = move || restic.mend(call_timeout / 2);
+        self.shared.mending.write(call, mend).await
     }
 
     /// During a password change, writes the repository's key file for the new password if it does not exist yet.
