@@ -380,6 +380,13 @@ pub(super) fn failed(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas 
     .collect()
 }
 
+/// Adds the replicas that failed in an aborted backup. The other shards keep their entries, because an abort does not
+/// wait for their uploads.
+pub(super) fn add_failed(known: &mut FailedReplicas, new: FailedReplicas) {
+    known.retain(|(shard, _)| new.iter().all(|(other, _)| other != shard));
+    known.extend(new);
+}
+
 /// Logs that a backup has finished, and which collections are incomplete.
 fn log_finished(manifest: &BackupManifest) {
     let backup = manifest.backup;
@@ -426,5 +433,26 @@ pub(super) fn lack(collection: &CollectionEntry) -> String {
     match collection.missing.first() {
         Some(missing) => format!("{}: {missing}", collection.name),
         None => collection.name.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use planner::names::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn an_aborted_backup_replaces_only_the_failures_of_its_failed_shards() {
+        let replica = |shard: u32, peer: u64| {
+            let of = ShardRef {
+                collection: "notes".into(),
+                shard: ShardId(shard),
+            };
+            (of, PeerId(peer))
+        };
+        let mut known = FailedReplicas::from([replica(0, 1), replica(1, 2)]);
+        add_failed(&mut known, FailedReplicas::from([replica(1, 3)]));
+        assert_eq!(known, FailedReplicas::from([replica(0, 1), replica(1, 3)]));
     }
 }

@@ -174,7 +174,7 @@ impl BackupScheduler {
             limit: FINISH_WITHIN,
         });
         if let ResumeDecision::GiveUp(why) = decision {
-            return self.abort(plan, now, &why.to_string()).await;
+            return self.abort(running_backup, now, &why.to_string()).await;
         }
         let waits = awaited(plan, &running_backup.parts, &view);
         // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
@@ -201,13 +201,13 @@ impl BackupScheduler {
             described,
             now,
         };
-        let manifest = match self
+        let finished = self
             .run(cluster)
             .finish(plan, &running_backup.parts, &seen)
-            .await
-        {
+            .await;
+        let manifest = match finished {
             Ok((manifest, _)) => manifest,
-            Err(NotFinished::Never(why)) => return self.abort(plan, now, &why).await,
+            Err(NotFinished::Never(why)) => return self.abort(running_backup, now, &why).await,
             Err(why) => return Err(why.into()),
         };
         self.failed = run::failed(plan, &running_backup.parts);
@@ -226,7 +226,10 @@ impl BackupScheduler {
     }
 
     /// Aborts a backup by writing a tombstone, so that no controller resumes it.
-    async fn abort(&self, plan: &BackupPlan, now: Utc, why: &str) -> Result<bool> {
+    async fn abort(&mut self, running_backup: &RunningBackup, now: Utc, why: &str) -> Result<bool> {
+        let plan = &running_backup.plan;
+        // A shard keeps its source, so an unreadable replica would otherwise abort every later backup too.
+        run::add_failed(&mut self.failed, run::failed(plan, &running_backup.parts));
         let backup = plan.backup;
         let cluster = &plan.source.cluster;
         let tombstone = tombstone(backup, cluster, &self.settings.task, now, why);
