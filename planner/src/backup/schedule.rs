@@ -72,6 +72,22 @@ impl Interval {
         Duration::from_secs(MAX_DELAY_SECS.min(self.0 / 4))
     }
 
+    /// The ID for a repetition of the scheduled backup `failed` that starts `now`. `latest` is the latest ID in use.
+    ///
+    /// Returns `None` in the second half of the interval, where a repetition could displace the next scheduled backup.
+    /// The ID is never a scheduled time, so a repetition is not repeated.
+    pub fn repetition(
+        self,
+        failed: BackupId,
+        latest: Option<BackupId>,
+        now: Utc,
+    ) -> Option<BackupId> {
+        let (scheduled_time, backup) = (self.scheduled_time(now), BackupId::at(now));
+        let in_time =
+            failed.time() == scheduled_time && now.since(scheduled_time) <= self.length() / 2;
+        (in_time && backup > failed && Some(backup) > latest).then_some(backup)
+    }
+
     /// The ID for a manual backup: the current second, or the next one if the current second is a scheduled time.
     pub fn by_hand(self, now: Utc) -> BackupId {
         match self.scheduled_time(now) == now && self.0 > 1 {

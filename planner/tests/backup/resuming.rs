@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use planner::backup::create::resume::{
     CollectionLoss, FINISH_WITHIN, GiveUpReason, ResumeDecision, UnfinishedBackup,
-    finish_or_give_up,
+    finish_or_give_up, is_worth_repeating,
 };
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{ShardId, ShardRef};
@@ -38,7 +38,11 @@ impl Scene {
     }
 
     fn resume(&self) -> ResumeDecision {
-        finish_or_give_up(UnfinishedBackup {
+        finish_or_give_up(self.unfinished())
+    }
+
+    fn unfinished(&self) -> UnfinishedBackup<'_> {
+        UnfinishedBackup {
             plan: &self.plan,
             parts: &self.parts,
             age: self.age,
@@ -46,7 +50,7 @@ impl Scene {
             generation: &self.generation,
             view: &self.view,
             limit: FINISH_WITHIN,
-        })
+        }
     }
 
     fn gone(&mut self, peer: u64) {
@@ -183,4 +187,31 @@ fn unknown_cluster_state_does_not_abort_a_backup() {
         scene.resume(),
         ResumeDecision::GiveUp(GiveUpReason::NothingLeft(_))
     ));
+}
+
+#[test]
+fn a_backup_is_repeated_only_if_another_replica_can_replace_a_lost_source() {
+    let stop = |scene: &mut Scene, peer: u64| {
+        let peer = scene.view.peers.get_mut(&PeerId(peer)).unwrap();
+        peer.details.ending = true;
+    };
+    let mut scene = Scene::new();
+    assert!(!is_worth_repeating(scene.unfinished()));
+    stop(&mut scene, 2);
+    assert!(is_worth_repeating(scene.unfinished()));
+    // The source stopped after its upload.
+    scene.parts = parts(&scene.plan);
+    assert!(!is_worth_repeating(scene.unfinished()));
+
+    let mut scene = Scene::new();
+    scene.parts = parts(&scene.plan);
+    for part in &mut scene.parts {
+        part.outcome = PartOutcome::Failed("connection closed".to_owned());
+    }
+    assert!(!is_worth_repeating(scene.unfinished()));
+    stop(&mut scene, 2);
+    assert!(is_worth_repeating(scene.unfinished()));
+    stop(&mut scene, 1);
+    stop(&mut scene, 3);
+    assert!(!is_worth_repeating(scene.unfinished()));
 }

@@ -262,7 +262,7 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
 }
 
 #[test]
-fn aborted_scheduled_backup_is_not_retried() {
+fn the_id_of_an_aborted_scheduled_backup_is_not_reused() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let mut given_up = input("2026-02-28T09:15:10Z", Some("20260228T090000Z"));
     given_up.taken = Observed::Known(ScheduledBackups {
@@ -277,6 +277,33 @@ fn aborted_scheduled_backup_is_not_retried() {
         due(&clock.tick(&given_up)),
         Some(backup_id("20260228T093000Z"))
     );
+}
+
+#[test]
+fn a_scheduled_backup_is_repeated_once_in_the_first_half_of_its_interval() {
+    let (failed, again) = ("20260228T091500Z", "20260228T091520Z");
+    let repetition = |failed: &str, latest: &str, now: &str| {
+        Interval::default().repetition(backup_id(failed), Some(backup_id(latest)), at(now))
+    };
+    assert_eq!(
+        repetition(failed, failed, "2026-02-28T09:15:20Z"),
+        Some(backup_id(again))
+    );
+    for (failed, latest, now) in [
+        (failed, failed, "2026-02-28T09:15:00Z"),
+        (failed, again, "2026-02-28T09:15:20Z"),
+        (failed, failed, "2026-02-28T09:22:31Z"),
+        (failed, failed, "2026-02-28T09:30:20Z"),
+        (again, again, "2026-02-28T09:15:40Z"),
+    ] {
+        assert_eq!(repetition(failed, latest, now), None, "{failed} at {now}");
+    }
+    // The repetition counts for its own interval only.
+    let mut clock = clock("2026-02-28T09:00:00Z");
+    let tick = clock.tick(&input("2026-02-28T09:17:00Z", Some(again)));
+    assert_eq!((why(&tick), tick.missed), (NotDueReason::Taken, 0));
+    let tick = clock.tick(&input("2026-02-28T09:30:00Z", Some(again)));
+    assert_eq!(due(&tick), Some(backup_id("20260228T093000Z")));
 }
 
 #[test]

@@ -6,13 +6,13 @@ use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::awaited;
 use planner::backup::create::plan::{CollectionDescriptions, NoPlan};
 use planner::backup::create::resume::{
-    FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up,
+    FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up, is_worth_repeating,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupPlan, BackupScope, PartRecord};
+use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, PartRecord};
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
@@ -125,6 +125,27 @@ impl BackupScheduler {
         Ok(true)
     }
 
+    /// The repetition of a scheduled backup that lost a source, if one is due. It is returned only once.
+    pub(super) fn due_repetition(&mut self, catalog: &BackupCatalog, now: Utc) -> Option<Wanted> {
+        let (failed, ended) = self.to_repeat?;
+        let every = self.settings.kept.interval;
+        // Wait briefly, because other tasks may be about to stop too.
+        if ended.elapsed() < every.tolerance() / 4 || catalog.newest() > Some(failed) {
+            return None;
+        }
+        let latest = catalog.seen().iter().map(|seen| seen.id).max();
+        let backup = every.repetition(failed, latest, now)?;
+        self.to_repeat = None;
+        tracing::info!(
+            event = events::BACKUP_WAITS,
+            "Backup {failed} lost a source replica; repeating it as backup {backup}"
+        );
+        Some(Wanted {
+            backup,
+            request: None,
+        })
+    }
+
     /// Advances a running backup, and returns whether it has ended.
     pub(super) async fn progress(
         &mut self,
@@ -164,7 +185,7 @@ impl BackupScheduler {
             bail!("cannot be read: {why:#}");
         }
         let view = self.survey(cluster).await?;
-        let decision = finish_or_give_up(UnfinishedBackup {
+        let unfinished = UnfinishedBackup {
             plan,
             parts: &running_backup.parts,
             age,
@@ -172,8 +193,11 @@ impl BackupScheduler {
             generation: &cluster.generation,
             view: &view,
             limit: FINISH_WITHIN,
-        });
-        if let ResumeDecision::GiveUp(why) = decision {
+        };
+        if plan.origin == BackupOrigin::Clock {
+            self.to_repeat = is_worth_repeating(unfinished).then(|| (plan.backup, Instant::now()));
+        }
+        if let ResumeDecision::GiveUp(why) = finish_or_give_up(unfinished) {
             return self.abort(running_backup, now, &why.to_string()).await;
         }
         let waits = awaited(plan, &running_backup.parts, &view);

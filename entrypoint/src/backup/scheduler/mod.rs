@@ -20,6 +20,7 @@ use planner::backup::schedule::{
 };
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::observed::Observed;
+use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
@@ -88,6 +89,8 @@ pub(crate) struct BackupScheduler {
     running_backup: Option<RunningBackup>,
     /// Replicas that could not be read for the last backup.
     failed: FailedReplicas,
+    /// The scheduled backup that lost a source replica, and when it was last seen running.
+    to_repeat: Option<(BackupId, Instant)>,
     wait_reason: AnnouncedWait,
     /// The summary of the backups as last read; `None` until the first read in this term.
     summary: Option<BackupSummary>,
@@ -151,6 +154,7 @@ impl BackupScheduler {
             pruner,
             running_backup: None,
             failed: FailedReplicas::new(),
+            to_repeat: None,
             wait_reason: AnnouncedWait::default(),
             summary: None,
             missed,
@@ -304,7 +308,11 @@ impl BackupScheduler {
                     clock: Some(not_yet),
                     hold: off,
                 };
-                match self.handle_request(stored_request, &input).await? {
+                let mut wanted = self.handle_request(stored_request, &input).await?;
+                if wanted.is_none() && hold.is_none() && unread.is_none() {
+                    wanted = self.due_repetition(catalog, now);
+                }
+                match wanted {
                     Some(wanted) => wanted,
                     // An unreadable backup blocks all scheduled backups, so report it.
                     None => return unread.map_or(Ok(()), |why| bail!(why)),

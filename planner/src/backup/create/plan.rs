@@ -354,7 +354,7 @@ fn shard_to_rebalance(
 }
 
 /// The replicas of a shard that are eligible as a backup source.
-fn sources<'a>(
+pub(super) fn sources<'a>(
     view: &'a ClusterView,
     shard: &'a Shard,
 ) -> impl Iterator<Item = (PeerId, &'a Peer, &'a TaskId)> {

@@ -9,7 +9,7 @@ use core::time::Duration;
 use derive_more::Display;
 
 use crate::backup::create::manifest::part;
-use crate::backup::create::plan::is_lost;
+use crate::backup::create::plan::{is_lost, sources};
 use crate::ids::GenerationId;
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
@@ -104,6 +104,28 @@ pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
         }
     }
     ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
+}
+
+/// Whether the backup has lost a collection together with a source replica or its task, and a new plan could complete
+/// that collection from other replicas.
+pub fn is_worth_repeating(backup: UnfinishedBackup<'_>) -> bool {
+    let view = backup.view;
+    backup.plan.collections.iter().any(|planned| {
+        let source_lost = match loss(&backup, planned) {
+            Some(CollectionLoss::SourceLost(_)) => true,
+            // A stopping task may still report the failure of its upload.
+            Some(CollectionLoss::Failed(of)) => {
+                let holder = planned.shards.get(&of.shard);
+                holder.is_some_and(|holder| is_lost(view, &of, holder))
+            }
+            Some(CollectionLoss::Planned | CollectionLoss::Deleted) | None => false,
+        };
+        source_lost
+            && view.collection(&planned.name).is_some_and(|collection| {
+                let mut shards = collection.shards.values();
+                shards.all(|shard| sources(view, shard).next().is_some())
+            })
+    })
 }
 
 /// Why a collection can no longer be completed in the backup, if that is certain. In uncertain cases, the backup
