@@ -25,7 +25,6 @@ mod tree;
 mod write;
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU8;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -77,9 +76,6 @@ pub struct Repository {
     known: Mutex<Known>,
     /// Held while index files are loaded, so that threads do not each rebuild the index.
     refreshing: Mutex<()>,
-    /// The pack directory at which the next search for lost packs starts. The initial value is random, so that
-    /// short-lived leaders do not all search the same directories.
-    next_folder: AtomicU8,
 }
 
 impl Repository {
@@ -119,7 +115,6 @@ impl Repository {
             key,
             credentials: Mutex::new(credentials),
             refreshing: Mutex::default(),
-            next_folder: AtomicU8::new(rand::random()),
             verified: Mutex::default(),
             known: Mutex::default(),
         })

@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
 use super::in_flight::InFlight;
 use super::key::{NO_ID, new_config};
@@ -24,15 +22,6 @@ impl Repository {
     /// # Errors
     /// Any backend error, or [`Error::Password`] if the store now holds a different repository.
     pub fn mend(&self) -> Result<Vec<String>, Error> {
-        self.mend_within(Duration::MAX)
-    }
-
-    /// Like [`Repository::mend`], but stops listing the packs of a large repository after `budget`. The next call
-    /// resumes the listing. Once a pack appears to be lost, all packs are listed, because a loss rarely affects only one.
-    ///
-    /// # Errors
-    /// Same as [`Repository::mend`].
-    pub fn mend_within(&self, budget: Duration) -> Result<Vec<String>, Error> {
         self.refresh()?;
         let mut repaired = Vec::new();
         if !self.is_still_there()? {
@@ -44,17 +33,17 @@ impl Repository {
             repaired.push(self.rewrite(Kind::Config, NO_ID, &new_config(&self.key))?);
         }
         repaired.extend(self.repair_keys()?);
-        repaired.extend(self.mark_lost_packs(budget)?);
+        repaired.extend(self.mark_lost_packs()?);
         self.ensure_lock()?;
         Ok(repaired)
     }
 
-    /// Checks the packs that new backups may reference, because a writer deduplicates against all of them.
-    fn mark_lost_packs(&self, budget: Duration) -> Result<Vec<String>, Error> {
+    /// Checks every pack that new backups may reference, because a writer deduplicates against all of them.
+    fn mark_lost_packs(&self) -> Result<Vec<String>, Error> {
         // Read the index before listing: a pack is written before it is indexed, so the listing must include it.
         let ends = self.known().pack_ends();
         let by_folder = match ends.len() > FEW_PACKS {
-            true => self.suspects_by_folder(&ends, budget)?,
+            true => self.suspects_by_folder(&ends)?,
             false => None,
         };
         let suspects = match by_folder {
@@ -73,31 +62,17 @@ impl Repository {
     }
 
     /// Finds missing or truncated packs by listing the pack directories concurrently. Returns `None` if the store
-    /// cannot list a single directory. The first [`LISTINGS`] directories are listed regardless of `budget`.
-    fn suspects_by_folder(
-        &self,
-        ends: &[(Id, u64)],
-        budget: Duration,
-    ) -> Result<Option<Vec<(Id, u64)>>, Error> {
-        let first = self.next_folder.load(Ordering::Relaxed);
-        // Keyed by the directory's distance from `first`, which is the order of the listings.
+    /// cannot list a single directory.
+    fn suspects_by_folder(&self, ends: &[(Id, u64)]) -> Result<Option<Vec<(Id, u64)>>, Error> {
         let mut folders: BTreeMap<u8, Vec<(Id, u64)>> = BTreeMap::new();
         for &(pack @ Id([folder, ..]), end) in ends {
-            let distance = folder.wrapping_sub(first);
-            folders.entry(distance).or_default().push((pack, end));
+            folders.entry(folder).or_default().push((pack, end));
         }
-        let mut listings = InFlight::new();
-        let mut all: Vec<(Id, u64)> = Vec::new();
-        let (began, mut started) = (Instant::now(), 0);
+        let (mut listings, mut all) = (InFlight::new(), Vec::new());
         loop {
             while listings.len() < LISTINGS
-                && (started < LISTINGS || !all.is_empty() || began.elapsed() < budget)
-                && let Some((distance, ends)) = folders.pop_first()
+                && let Some((folder, ends)) = folders.pop_first()
             {
-                let folder = first.wrapping_add(distance);
-                self.next_folder
-                    .store(folder.wrapping_add(1), Ordering::Relaxed);
-                started += 1;
                 let files = Arc::clone(&self.files);
                 listings.start(move || {
                     let listed = files.list_pack_folder(folder);

@@ -7,7 +7,6 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repository, Written};
 use planner::records::backup::ids::Sha256;
@@ -108,9 +107,8 @@ impl BackupRepository {
     }
 
     /// Finds missing and corrupt files, so that new backups do not depend on them, and returns their names.
-    /// `budget` limits the time spent listing packs.
-    pub(super) fn mend(&self, budget: Duration) -> Result<Vec<String>, StoreError> {
-        self.open()?.mend_within(budget).map_err(translated)
+    pub(super) fn mend(&self) -> Result<Vec<String>, StoreError> {
+        self.open()?.mend().map_err(translated)
     }
 
     /// Whether a password change still needs [`Self::add_password`]. It does not block.

@@ -487,9 +487,7 @@ impl BackupStore {
     ) -> Result<Vec<String>, StoreError> {
         let call = Call::new(Op::Write, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
-        // Leave half of the time for loading the index and for the listings that are still running.
-        let mend = move || restic.mend(call_timeout / 2);
-        self.shared.mending.write(call, mend).await
+        self.shared.mending.write(call, move || restic.mend()).await
     }
 
     /// During a password change, writes the repository's key file for the new password if it does not exist yet.

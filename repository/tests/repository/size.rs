@@ -382,20 +382,4 @@ fn the_folders_of_a_large_repository_are_searched_concurrently() {
     lost.sort();
     assert_eq!(found, lost);
     assert_eq!(files.pack_listings.calls().most, 16);
-
-    // With a budget of zero, each call lists only the next 16 directories.
-    let listings = || files.pack_listings.calls().total;
-    let before = listings();
-    assert_eq!(ours.mend_within(Duration::ZERO).unwrap(), [""; 0]);
-    assert_eq!(listings() - before, 16);
-    // Within 16 calls one of these packs is found to be missing, and the same call then finds the other.
-    let mut lost = [packs[1000].0, packs[3000].0].map(|pack| Kind::Pack.path(pack));
-    for pack in &lost {
-        fs::remove_file(dir.path().join(pack)).unwrap();
-    }
-    let mut calls = (0..16).map(|_| ours.mend_within(Duration::ZERO).unwrap());
-    let mut found = calls.find(|found| !found.is_empty()).unwrap();
-    found.sort();
-    lost.sort();
-    assert_eq!(found, lost);
 }
