@@ -1,7 +1,7 @@
 //! Detects lost or corrupt repository files and repairs them where possible, so that a single lost file does not make
 //! every backup unusable.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::in_flight::InFlight;
@@ -13,6 +13,8 @@ use super::{Error, Id, Kind, Repository};
 const FEW_PACKS: usize = 4096;
 /// The maximum number of directories listed concurrently.
 const LISTINGS: usize = 16;
+/// The maximum number of pack headers read concurrently. One lost index file leaves thousands of packs unindexed.
+const HEADER_READS: usize = 16;
 
 impl Repository {
     /// Rewrites the configuration and both key files if they are missing or corrupt, and marks missing or truncated
@@ -102,23 +104,38 @@ impl Repository {
     /// store; the next prune adds them to the index.
     pub(crate) fn find_unlisted_packs(&self) -> Result<(), Error> {
         let listed = self.known().packs();
-        for (id, size) in self.files.list(Kind::Pack)? {
-            if !listed.contains(&id) {
-                let pack = self.unlisted(id, size)?;
-                self.known().add(vec![pack], true);
-            }
-        }
-        Ok(())
+        self.read_unlisted(&listed, |pack| self.known().add(vec![pack], true))
     }
 
-    /// Builds an index entry from the pack's header. It has no chunks if the header is corrupt.
-    pub(crate) fn unlisted(&self, id: Id, size: u64) -> Result<Packed, Error> {
-        let blobs = read_contents(&self.key, self.files.as_ref(), id, size)?;
-        Ok(Packed {
-            id,
-            blobs: blobs.unwrap_or_default(),
-            time: None,
-        })
+    /// Calls `each` with an index entry for every pack that is not in `listed`. The entry is built from the pack's
+    /// header, and has no chunks if the header is corrupt.
+    pub(crate) fn read_unlisted(
+        &self,
+        listed: &BTreeSet<Id>,
+        mut each: impl FnMut(Packed),
+    ) -> Result<(), Error> {
+        let stored = self.files.list(Kind::Pack)?;
+        let mut unlisted = stored.into_iter().filter(|(id, _)| !listed.contains(id));
+        let mut reads: InFlight<Result<Packed, Error>> = InFlight::new();
+        loop {
+            while reads.len() < HEADER_READS
+                && let Some((id, size)) = unlisted.next()
+            {
+                let (key, files) = (self.key.clone(), Arc::clone(&self.files));
+                reads.start(move || {
+                    let blobs = read_contents(&key, files.as_ref(), id, size)?;
+                    Ok(Packed {
+                        id,
+                        blobs: blobs.unwrap_or_default(),
+                        time: None,
+                    })
+                })?;
+            }
+            match reads.wait() {
+                Some(pack) => each(pack?),
+                None => return Ok(()),
+            }
+        }
     }
 }
 

@@ -162,13 +162,8 @@ impl Repository {
     /// Marks unindexed packs for deletion. Their writer has failed or is still running, or their index file was lost.
     fn mark_unlisted(&self, all: &mut Index) -> Result<(), Error> {
         let listed = all.packs.iter().chain(&all.packs_to_delete);
-        let listed: HashSet<Id> = listed.map(|pack| pack.id).collect();
-        for (id, size) in self.files.list(Kind::Pack)? {
-            if !listed.contains(&id) {
-                all.packs_to_delete.push(self.unlisted(id, size)?);
-            }
-        }
-        Ok(())
+        let listed: BTreeSet<Id> = listed.map(|pack| pack.id).collect();
+        self.read_unlisted(&listed, |pack| all.packs_to_delete.push(pack))
     }
 
     /// Decides whether to keep an unmarked pack, or to repack its needed chunks and mark it.

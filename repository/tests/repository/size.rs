@@ -60,6 +60,8 @@ impl Meter {
 struct Metered {
     folder: Folder,
     data_reads: Meter,
+    /// Reads of trees and pack headers.
+    short_reads: Meter,
     pack_writes: Meter,
     pack_listings: Meter,
     /// Makes the next index listing empty, as can happen during a concurrent prune.
@@ -73,6 +75,7 @@ impl Metered {
         Self {
             folder: Folder(dir.to_owned()),
             data_reads: Meter::default(),
+            short_reads: Meter::default(),
             pack_writes: Meter::default(),
             pack_listings: Meter::default(),
             torn: AtomicBool::new(false),
@@ -114,10 +117,9 @@ impl Files for Metered {
     fn piece(&self, pack: Id, offset: u64, length: usize) -> Result<Option<Vec<u8>>, Fault> {
         assert!(length <= 4 * MIB + 32, "{length}");
         let read = || self.folder.piece(pack, offset, length);
-        // Shorter reads fetch trees, which are not counted.
         match length > MIB / 16 {
             true => self.data_reads.measure(read),
-            false => read(),
+            false => self.short_reads.measure(read),
         }
     }
 
@@ -176,6 +178,26 @@ fn four_packs_are_written_and_four_ranges_are_read_at_once() {
     reader.read(&mut [0]).unwrap();
     drop(reader);
     assert_eq!(files.data_reads.calls().total, 18 + 4);
+}
+
+#[test]
+fn the_headers_of_unindexed_packs_are_read_concurrently() {
+    let dir = TempDir::new().unwrap();
+    let writer = open(dir.path());
+    let trees: Vec<Id> = (0..20).map(|n| write(&writer, &[n]).tree).collect();
+    let folder = Folder(dir.path().to_owned());
+    for id in index_files(dir.path()) {
+        folder.remove(Kind::Index, id).unwrap();
+    }
+    let (files, ours) = Metered {
+        short_reads: Meter::of(16),
+        ..Metered::new(dir.path())
+    }
+    .open();
+    for (n, tree) in (0..20_u8).zip(trees) {
+        assert_eq!(read(&ours, tree).unwrap(), [n]);
+    }
+    assert_eq!(files.short_reads.calls().most, 16);
 }
 
 #[test]
