@@ -293,4 +293,44 @@ mod tests {
             assert_eq!((known.packs.len(), known.places(chunk).count()), (1, 1));
         }
     }
+
+    /// The heap size of a hash table: it is at most 7/8 full, and has one control byte per bucket.
+    fn table_bytes<V>(table: &HashMap<Id, V>) -> usize {
+        table.capacity() / 7 * 8 * (size_of::<(Id, V)>() + 1)
+    }
+
+    /// 200 GB with 10 % daily change grow to 3.6 TB in a year (docs/costs.md): 400,000 packs of seven chunks.
+    #[test]
+    fn the_index_of_a_year_at_200_gb_needs_about_250_mb() {
+        // Capacities double, so scaling by a power of two leaves the tables equally full.
+        const SCALE: usize = 16;
+        let id = |number: usize| hash(&number.to_le_bytes());
+        let blob = |number: usize| Blob {
+            id: id(number),
+            of: Of::Data,
+            offset: 0,
+            length: 1_200_000,
+            uncompressed_length: None,
+        };
+        let pack = |number: usize| Packed {
+            id: id(number),
+            blobs: (7 * number..7 * (number + 1)).map(blob).collect(),
+            time: None,
+        };
+        let mut known = Known::default();
+        known.add((0..400_000 / SCALE).map(pack).collect(), false);
+        // Name every field, so that a new one must be accounted for here.
+        let Known {
+            read: _,
+            packs,
+            numbers,
+            chunks,
+            duplicates,
+            doubted: _,
+        } = known;
+        assert_eq!(chunks.len() * SCALE, 2_800_000);
+        let tables = table_bytes(&numbers) + table_bytes(&chunks) + table_bytes(&duplicates);
+        let bytes = SCALE * (tables + packs.capacity() * size_of::<KnownPack>());
+        assert!(bytes < 260_000_000, "{bytes}");
+    }
 }

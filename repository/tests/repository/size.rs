@@ -64,6 +64,8 @@ struct Metered {
     short_reads: Meter,
     pack_writes: Meter,
     pack_listings: Meter,
+    /// Listings of all packs at once.
+    full_listings: Meter,
     /// Makes the next index listing empty, as can happen during a concurrent prune.
     torn: AtomicBool,
     /// Runs after each listing of the index.
@@ -78,6 +80,7 @@ impl Metered {
             short_reads: Meter::default(),
             pack_writes: Meter::default(),
             pack_listings: Meter::default(),
+            full_listings: Meter::default(),
             torn: AtomicBool::new(false),
             index_listed: Box::new(|| ()),
         }
@@ -101,6 +104,7 @@ impl Files for Metered {
         match kind {
             Kind::Index if self.torn.swap(false, Ordering::Relaxed) => Ok(Vec::new()),
             Kind::Index => self.folder.list(kind).inspect(|_| (self.index_listed)()),
+            Kind::Pack => self.full_listings.measure(|| self.folder.list(kind)),
             _ => self.folder.list(kind),
         }
     }
@@ -395,7 +399,7 @@ fn the_folders_of_a_large_repository_are_searched_concurrently() {
         ..Metered::new(dir.path())
     }
     .open();
-    let packs = files.list(Kind::Pack).unwrap();
+    let packs = files.folder.list(Kind::Pack).unwrap();
     let mut lost = [packs[0].0, packs[4000].0].map(|pack| Kind::Pack.path(pack));
     fs::remove_file(dir.path().join(&lost[0])).unwrap();
     fs::write(dir.path().join(&lost[1]), "short").unwrap();
@@ -403,5 +407,10 @@ fn the_folders_of_a_large_repository_are_searched_concurrently() {
     found.sort();
     lost.sort();
     assert_eq!(found, lost);
-    assert_eq!(files.pack_listings.calls().most, 16);
+    // The search lists each directory once, however many packs there are, and reads only the packs that appear lost.
+    let listings = files.pack_listings.calls();
+    let folders: BTreeSet<u8> = packs.iter().map(|(pack, _)| pack.0[0]).collect();
+    assert_eq!((listings.total, listings.most), (folders.len(), 16));
+    assert_eq!(files.full_listings.calls().total, 0);
+    assert_eq!(files.short_reads.calls().total, lost.len());
 }
