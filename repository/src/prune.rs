@@ -33,7 +33,10 @@ impl Default for Patience {
     }
 }
 
-/// A pack is repacked if less than 1/`REPACK_RATIO` of it is still needed.
+/// A pack is repacked if less than 1/`REPACK_RATIO` of it is still needed, so a repack frees more than it copies.
+///
+/// restic's default of 5 % unused space assumes that I/O is free. On EFS, copying a byte (read, write, read back) costs
+/// as much as storing it for 12 days, and fuller packs would be copied again each time that a backup expires.
 const REPACK_RATIO: u64 = 2;
 
 /// The maximum clock skew. A timestamp further in the future than this is assumed to come from an incorrect clock.

@@ -256,6 +256,24 @@ fn a_prune_writes_bounded_index_files_and_leaves_those_that_do_not_change() {
 }
 
 #[test]
+fn a_pack_is_repacked_once_more_than_half_of_it_is_unused() {
+    const CHUNK: usize = MIB / 16;
+    let content = noise(32, 8 * CHUNK);
+    for (needed, stored) in [(5, 8), (3, 3)] {
+        let dir = TempDir::new().unwrap();
+        let ours = open(dir.path());
+        write_chunks(&ours, &content, CHUNK);
+        let kept = &content[..needed * CHUNK];
+        let tree = write_chunks(&ours, kept, CHUNK);
+        keep(&ours, "a", tree);
+        prune(&ours, 25);
+        prune(&ours, 80);
+        assert_eq!(super::size(dir.path()) / CHUNK as u64, stored);
+        assert!(read(&ours, tree).unwrap() == kept);
+    }
+}
+
+#[test]
 fn a_listing_that_misses_index_files_is_not_trusted() {
     let dir = TempDir::new().unwrap();
     write(&open(dir.path()), b"data");
