@@ -32,7 +32,7 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::on_record::{accepted, is_running, reading, unfinished};
+pub(super) use self::on_record::{accepted, is_running, reading, unfinished, would_start_empty};
 use super::catalog::BackupCatalog;
 use super::{BackupStore, RestoreSources, now};
 use crate::config::{Config, RepairMode};
@@ -353,6 +353,16 @@ impl RestoreRequests {
                 .into_iter();
             let pending = begun.filter(|(_, at)| *at == records::CollectionProgress::Pending);
             kept = pending.map(|(name, _)| name).collect();
+        }
+        if decision::effect_of(&record, &decision) == decision::DecisionEffect::Accept
+            && would_start_empty(&self.qdrant, &record).await?
+        {
+            let backups = catalog.as_ref().map(BackupCatalog::seen);
+            if let Err(why) =
+                decision::may_start_empty(&record, backups.map_err(ToString::to_string))
+            {
+                return conflict(why);
+            }
         }
         decision.lost = match catalog {
             Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),

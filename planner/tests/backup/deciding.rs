@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::backup::restore::decision::{
-    DecidedRestore, DecisionEffect, RestoreDecision, accept, effect_of, instead,
+    DecidedRestore, DecisionEffect, RestoreDecision, accept, effect_of, has_restored, instead,
+    may_start_empty,
 };
 use planner::backup::restore::everything::{
     RestoreStep, begun, cleared, collection_failed, done, empty, failed, finished,
@@ -11,7 +13,7 @@ use planner::backup::restore::everything::{
 };
 use planner::records::{CollectionProgress, FORMAT, RestoreProgress};
 
-use crate::sample::{SLOT, at, backup_id, generation, manifest, name};
+use crate::sample::{SLOT, at, backup_id, generation, manifest, name, seen, standing};
 
 const OLDER: &str = "20260228T090000Z";
 
@@ -133,4 +135,81 @@ fn a_backup_is_restored_without_its_corrupt_collection_only_if_the_loss_was_repo
         next_restore_step(&begun(&record, &manifest())),
         RestoreStep::Clear(vec![notes])
     );
+}
+
+fn in_state(id: &str, state: BackupState) -> KnownBackup {
+    KnownBackup {
+        state,
+        ..seen(id, &[])
+    }
+}
+
+#[track_caller]
+fn refusal(record: &RestoreProgress, backups: &[KnownBackup]) -> String {
+    may_start_empty(record, Ok(backups))
+        .unwrap_err()
+        .to_string()
+}
+
+#[test]
+fn an_empty_start_is_refused_with_the_command_that_restores_the_newest_intact_backup() {
+    let waiting = empty(generation(2));
+    let command = format!("`entrypoint restore --backup {OLDER}`");
+    for state in [
+        BackupState::Foreign("invalid manifest".to_owned()),
+        BackupState::Unread("timeout".to_owned()),
+    ] {
+        let backups = [
+            seen("20260228T084500Z", &["notes"]),
+            seen(OLDER, &["notes"]),
+            in_state(SLOT, state),
+        ];
+        let why = refusal(&waiting, &backups);
+        assert!(why.contains(&command), "{why}");
+    }
+    // The chosen backup is the one whose loss the operator accepts, so only an older one counts.
+    let backups = [seen(OLDER, &["notes"]), seen(SLOT, &["notes"])];
+    let why = refusal(&record(), &backups);
+    assert!(why.contains(&command), "{why}");
+    let only_the_chosen = [seen(SLOT, &["notes"])];
+    assert_eq!(
+        may_start_empty(&record(), Ok(only_the_chosen.as_slice())),
+        Ok(())
+    );
+}
+
+#[test]
+fn an_empty_start_is_refused_while_the_backups_are_unknown() {
+    let waiting = empty(generation(2));
+    let unlisted = may_start_empty(&waiting, Err("timeout".to_owned()));
+    assert!(unlisted.unwrap_err().to_string().contains("timeout"));
+    let unread = in_state(SLOT, BackupState::Unread("timeout".to_owned()));
+    assert!(refusal(&waiting, &[unread]).contains(SLOT));
+}
+
+#[test]
+fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
+    let allowed = |record: &RestoreProgress, backups: &[KnownBackup]| {
+        may_start_empty(record, Ok(backups)).is_ok()
+    };
+    let waiting = empty(generation(2));
+    assert!(allowed(&waiting, &[]));
+    let invalid = in_state(SLOT, BackupState::Foreign("invalid manifest".to_owned()));
+    let mut corrupt = seen(OLDER, &["notes"]);
+    standing(&mut corrupt, "notes").failed = true;
+    assert!(allowed(&waiting, &[corrupt, invalid]));
+    let backups = [seen(OLDER, &["notes"])];
+    assert!(!allowed(&waiting, &backups));
+    let (abandoned, _) = failed(&waiting, backup_id(OLDER));
+    assert!(allowed(&abandoned, &backups));
+    let mut found_corrupt = waiting;
+    found_corrupt.bad.insert((backup_id(OLDER), name("notes")));
+    assert!(allowed(&found_corrupt, &backups));
+}
+
+#[test]
+fn only_a_finished_collection_counts_as_restored() {
+    assert!(!has_restored(&empty(generation(2))));
+    assert!(!has_restored(&record()));
+    assert!(has_restored(&done(&record(), &name("notes"), "n")));
 }

@@ -22,6 +22,7 @@ use planner::records::{
 use planner::repair::cluster_view::ClusterView;
 
 use super::super::catalog::BackupCatalog;
+use super::super::restore_request::would_start_empty;
 use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::batch::{Outcome, Source};
@@ -120,6 +121,7 @@ impl Restore<'_, RestoreProgress> {
                 )))
             }
             DecisionEffect::Accept => {
+                self.ensure_loss_is_acceptable(&decision.by).await?;
                 let accepted = decision::accept(&self.record, &decision.by);
                 self.write(&accepted).await?;
                 tracing::warn!(
@@ -131,6 +133,23 @@ impl Restore<'_, RestoreProgress> {
             }
             DecisionEffect::Use(backup) => self.use_backup(&decision, backup).await.map(|()| true),
         }
+    }
+
+    /// Checks again that accepting the loss abandons no intact backup. The store may have changed since the request, and
+    /// a task of an earlier release records the request without this check.
+    async fn ensure_loss_is_acceptable(&self, by: &str) -> StepResult<()> {
+        let context = self.context;
+        let empty = would_start_empty(&context.client, &self.record).await;
+        if !empty.map_err(|error| transient(&error))? {
+            return Ok(());
+        }
+        let running = context.oldest_qdrant();
+        let catalog = BackupCatalog::read(&context.backup_store, &self.scope.store, &running).await;
+        let backups = catalog.as_ref().map(BackupCatalog::seen);
+        let backups = backups.map_err(|error| format!("{error:#}"));
+        decision::may_start_empty(&self.record, backups).map_err(|why| {
+            StepError::Transient(format!("cannot apply the restore request from {by}: {why}"))
+        })
     }
 
     /// Switches to the backup that an operator chose, overriding the automatic choice.

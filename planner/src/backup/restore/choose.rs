@@ -315,7 +315,7 @@ impl fmt::Display for SkipReason {
             Self::Fewer(names) => write!(
                 f,
                 "it is missing {}, which earlier backups contain, and no deletion was recorded: restore a specific \
-                 backup with --backup, or use --accept-loss",
+                 backup with --backup",
                 list(names)
             ),
             Self::Newer(made_by, names) => write!(

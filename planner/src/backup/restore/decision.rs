@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup::catalog::{BackupState, KnownBackup};
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
+use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 use crate::time::Utc;
@@ -84,6 +86,66 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
         }
         DecidedRestore::Use(backup) => DecisionEffect::Use(backup),
     }
+}
+
+/// Whether any collection is restored, so that accepting the loss leaves something to serve.
+pub fn has_restored(record: &RestoreProgress) -> bool {
+    let mut all = record.collections.values();
+    all.any(|at| matches!(at, CollectionProgress::Done { .. }))
+}
+
+/// Checks that accepting the loss may start an empty cluster. It may not while the restore could still try another
+/// backup: any backup if it has chosen none, and otherwise an older one. `backups` is an error if they cannot be
+/// listed.
+///
+/// # Errors
+/// Such a backup has an intact collection, or that is unknown. The message tells the operator what to do instead.
+pub fn may_start_empty(
+    record: &RestoreProgress,
+    backups: Result<&[KnownBackup], String>,
+) -> Result<(), Obstacle> {
+    let refuse = |why: String| -> Result<(), Obstacle> {
+        Err(format!(
+            "--accept-loss would start an empty cluster, but {why}; to start empty anyway, move both sets/ and restic/ \
+             out of the store and repeat the request"
+        )
+        .into())
+    };
+    let backups = match backups {
+        Ok(backups) => backups,
+        Err(why) => {
+            return refuse(format!(
+                "the backups cannot be listed ({why}): restore access to the store"
+            ));
+        }
+    };
+    let mut untried = backups.iter().filter(|backup| {
+        !backup.tombstoned
+            && !record.given_up.contains(&backup.id)
+            && record.backup.is_none_or(|chosen| backup.id < chosen)
+    });
+    let intact = untried.clone().filter(|backup| has_intact(record, backup));
+    if let Some(id) = intact.map(|backup| backup.id).max() {
+        return refuse(format!(
+            "backup {id} has intact collections: run `entrypoint restore --backup {id}`"
+        ));
+    }
+    let unread = untried.find_map(|backup| match &backup.state {
+        BackupState::Unread(why) => Some(format!(
+            "backup {} cannot be read and may be intact ({why}): restore access to it",
+            backup.id
+        )),
+        _ => None,
+    });
+    unread.map_or(Ok(()), refuse)
+}
+
+/// Whether `backup` covers all collections, and at least one of them is complete and not known to be corrupt.
+fn has_intact(record: &RestoreProgress, backup: &KnownBackup) -> bool {
+    let full = backup.contents().filter(|contents| contents.all);
+    let mut collections = full.into_iter().flat_map(|contents| &contents.collections);
+    collections
+        .any(|(name, listed)| listed.is_good() && !record.bad.contains(&(backup.id, name.clone())))
 }
 
 /// Returns the restore progress after operator `by` accepts the loss. Unrestored collections are marked for deletion.
