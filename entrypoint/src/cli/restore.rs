@@ -53,7 +53,7 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
     match &taken {
         _ if json => {}
         Taken::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
-        Taken::Wish(decision) => outln!("{}", describe_decision(decision)),
+        Taken::Wish(decision) => outln!("{}", describe_decision(decision, ask.dry_run)),
     }
     let done = match (ask.dry_run, args.wait, &taken) {
         (true, _, _) => Some("Dry run: nothing was changed".to_owned()),
@@ -89,7 +89,7 @@ async fn cancel(config: &Config, by: &CallOff, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn describe_decision(decision: &RestoreDecision) -> String {
+fn describe_decision(decision: &RestoreDecision, dry_run: bool) -> String {
     let lost: Vec<_> = decision.lost.iter().map(ToString::to_string).collect();
     let lost = match lost.is_empty() {
         true => String::new(),
@@ -99,6 +99,12 @@ fn describe_decision(decision: &RestoreDecision) -> String {
         ),
     };
     match decision.what {
+        DecidedRestore::Use(backup) if dry_run => {
+            format!("Would restore all collections from backup {backup}{lost}")
+        }
+        DecidedRestore::AcceptLoss if dry_run => {
+            format!("Would accept the loss and serve the remaining collections{lost}")
+        }
         DecidedRestore::Use(backup) => {
             format!("Restoring all collections from backup {backup}{lost}")
         }
@@ -208,4 +214,28 @@ fn recovery_status(record: Option<&RestoreProgress>) -> (String, Outcome) {
         .filter(|at| matches!(at, At::Done { .. }));
     let line = format!("{} of {all} collections are restored", done.count());
     (line, record.finished.then_some(Ok(())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::tests::sample;
+
+    #[test]
+    fn a_dry_run_does_not_claim_that_the_loss_is_accepted() {
+        let manifest = sample::manifest();
+        let decision = RestoreDecision {
+            format: planner::records::FORMAT,
+            generation: manifest.source.generation,
+            by: "operator".to_owned(),
+            at: manifest.started,
+            what: DecidedRestore::AcceptLoss,
+            lost: [CollectionName("notes".to_owned())].into(),
+        };
+        assert_eq!(
+            describe_decision(&decision, true),
+            "Would accept the loss and serve the remaining collections; these collections are fully or partly LOST: notes"
+        );
+        assert!(describe_decision(&decision, false).starts_with("Loss accepted: "));
+    }
 }
