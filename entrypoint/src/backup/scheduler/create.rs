@@ -114,6 +114,13 @@ impl BackupScheduler {
                 if let Some(request) = &request {
                     // If this fails, the next iteration or the next controller removes the request.
                     let _ = self.remove_request(request).await;
+                } else if let Some((failed, _)) = self.to_repeat.take()
+                    && self.settings.kept.interval.scheduled_time(backup.time()) == failed.time()
+                {
+                    tracing::info!(
+                        event = events::BACKUP_WAITS,
+                        "Backup {failed} lost a source replica; repeating it as backup {backup}"
+                    );
                 }
             }
             // Another controller wrote the plan first. The next catalog reload finds it.
@@ -125,8 +132,8 @@ impl BackupScheduler {
         Ok(true)
     }
 
-    /// The repetition of a scheduled backup that lost a source, if one is due. It is returned only once.
-    pub(super) fn due_repetition(&mut self, catalog: &BackupCatalog, now: Utc) -> Option<Wanted> {
+    /// The repetition of a scheduled backup that lost a source, if one is due. It stays due until a plan is stored.
+    pub(super) fn due_repetition(&self, catalog: &BackupCatalog, now: Utc) -> Option<Wanted> {
         let (failed, ended) = self.to_repeat?;
         let every = self.settings.kept.interval;
         // Wait briefly, because other tasks may be about to stop too.
@@ -135,11 +142,6 @@ impl BackupScheduler {
         }
         let latest = catalog.seen().iter().map(|seen| seen.id).max();
         let backup = every.repetition(failed, latest, now)?;
-        self.to_repeat = None;
-        tracing::info!(
-            event = events::BACKUP_WAITS,
-            "Backup {failed} lost a source replica; repeating it as backup {backup}"
-        );
         Some(Wanted {
             backup,
             request: None,

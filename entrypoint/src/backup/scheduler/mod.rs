@@ -6,6 +6,8 @@
 
 mod create;
 mod failures;
+#[cfg(test)]
+mod tests;
 
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,70 @@
+//! Tests the state that the scheduler keeps from one backup to the next.
+
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use planner::backup::prune::retention::RetentionSettings;
+use qdrant_api::Client;
+use tokio::sync::watch as channel;
+
+use super::{BackupScheduler, ClusterContext, Settings};
+use crate::api::control_port::tests::shared_status;
+use crate::backup::catalog::BackupCatalog;
+use crate::backup::tests::{Bench, LONG, bench, sample};
+use crate::config::RepairMode;
+
+const STOP_LEAVES: Duration = Duration::from_secs(100);
+
+/// A scheduler whose task is not the leader, so it cannot plan a backup.
+struct Fixture {
+    scheduler: BackupScheduler,
+    _store: Bench,
+    _qdrant: TcpListener,
+}
+
+fn fixture() -> Fixture {
+    let store = bench(LONG);
+    let qdrant = TcpListener::bind("127.0.0.1:0").unwrap();
+    let base = qdrant.local_addr().unwrap().try_into().unwrap();
+    let settings = Settings {
+        kept: RetentionSettings::default(),
+        mode: RepairMode::Act,
+        task: "task-1".into(),
+        repository: false,
+        storage: store.dir.path().to_owned(),
+        stop_leaves: STOP_LEAVES,
+    };
+    let scheduler = BackupScheduler::new(
+        settings,
+        Client::new(base, None, LONG).unwrap(),
+        store.backup_store.clone(),
+        channel::channel(shared_status()).0,
+        channel::channel(None).1,
+    );
+    Fixture {
+        scheduler,
+        _store: store,
+        _qdrant: qdrant,
+    }
+}
+
+#[tokio::test]
+async fn a_repetition_stays_due_if_planning_fails() {
+    let mut fixture = fixture();
+    let scheduler = &mut fixture.scheduler;
+    let (failed, catalog) = (sample::manifest(), BackupCatalog::default());
+    let waited = scheduler.settings.kept.interval.tolerance() / 4;
+    scheduler.to_repeat = Some((failed.backup, Instant::now().checked_sub(waited).unwrap()));
+    let now = failed.ended.plus(waited);
+    let cluster = ClusterContext {
+        store: failed.source.cluster,
+        generation: failed.source.generation,
+        qdrant: failed.source.qdrant,
+    };
+    let wanted = scheduler.due_repetition(&catalog, now).unwrap();
+    let begun = scheduler
+        .begin_backup(wanted, now, &cluster, &catalog)
+        .await;
+    assert!(begun.is_err());
+    assert!(scheduler.due_repetition(&catalog, now).is_some());
+}
