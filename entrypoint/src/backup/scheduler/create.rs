@@ -12,7 +12,7 @@ use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, PartRecord};
+use planner::records::backup::{BackupManifest, BackupOrigin, BackupPlan, BackupScope, PartRecord};
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
@@ -219,9 +219,6 @@ impl BackupScheduler {
         {
             bail!("is waiting for the configuration of collection {what}");
         }
-        // With several nodes, one slow backup is normal when a source is replaced or reads a shard in full, so only
-        // several slow backups in a row raise the alarm.
-        let in_a_row = if view.peers.len() == 1 { 1 } else { 3 };
         let seen = Observation {
             view,
             described,
@@ -237,18 +234,25 @@ impl BackupScheduler {
             Err(why) => return Err(why.into()),
         };
         self.failed = run::failed(plan, &running_backup.parts);
-        self.failures.made(&manifest);
-        let took = manifest.ended.since(manifest.started);
-        if plan.scope == BackupScope::All {
-            let is_slow = final_backup::is_tight(took, self.settings.stop_leaves);
-            self.slow_backups = if is_slow {
-                self.slow_backups.saturating_add(1)
-            } else {
-                0
-            };
-            self.final_backup_too_slow = self.slow_backups >= in_a_row;
-        }
+        self.record_finished(&manifest, seen.view.peers.len());
         Ok(true)
+    }
+
+    /// Updates the alarms after a cluster of `peers` nodes has finished a backup.
+    pub(super) fn record_finished(&mut self, manifest: &BackupManifest, peers: usize) {
+        self.failures.made(manifest);
+        if manifest.scope != BackupScope::All {
+            return;
+        }
+        let took = manifest.ended.since(manifest.started);
+        self.slow_backups = match final_backup::is_tight(took, self.settings.stop_leaves) {
+            true => self.slow_backups.saturating_add(1),
+            false => 0,
+        };
+        // With several nodes, one slow backup is normal when a source is replaced or reads a shard in full, so only
+        // several slow backups in a row raise the alarm.
+        let in_a_row = if peers == 1 { 1 } else { 3 };
+        self.final_backup_too_slow = self.slow_backups >= in_a_row;
     }
 
     /// Aborts a backup by writing a tombstone, so that no controller resumes it.

@@ -4,10 +4,11 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use planner::backup::prune::retention::RetentionSettings;
+use planner::records::backup::BackupScope;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::{BackupScheduler, ClusterContext, Settings};
+use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::tests::{Bench, LONG, bench, sample};
@@ -67,4 +68,48 @@ async fn a_repetition_stays_due_if_planning_fails() {
         .await;
     assert!(begun.is_err());
     assert!(scheduler.due_repetition(&catalog, now).is_some());
+}
+
+/// Finishes a backup that `took` this long, and returns whether the published alarm warns about the final backup.
+fn warns_after(
+    scheduler: &mut BackupScheduler,
+    peers: usize,
+    scope: BackupScope,
+    took: Duration,
+) -> bool {
+    let mut manifest = sample::manifest();
+    manifest.scope = scope;
+    manifest.ended = manifest.started.plus(took);
+    scheduler.record_finished(&manifest, peers);
+    scheduler.publish_status();
+    let alarm = scheduler
+        .shared_status
+        .borrow()
+        .status
+        .backups
+        .alarm
+        .clone();
+    alarm.is_some_and(|text| text.contains(FINAL_BACKUP_TOO_SLOW))
+}
+
+#[tokio::test]
+async fn a_cluster_warns_about_its_final_backup_after_three_slow_backups_in_a_row() {
+    let mut fixture = fixture();
+    let (slow, fast) = (STOP_LEAVES, STOP_LEAVES / 2);
+    let warned = [slow, slow, fast, slow, slow, slow, slow, fast]
+        .map(|took| warns_after(&mut fixture.scheduler, 3, BackupScope::All, took));
+    assert_eq!(
+        warned,
+        [false, false, false, false, false, true, true, false]
+    );
+}
+
+#[tokio::test]
+async fn a_single_node_warns_after_one_slow_backup_and_only_a_full_backup_clears_it() {
+    let mut fixture = fixture();
+    let scheduler = &mut fixture.scheduler;
+    assert!(warns_after(scheduler, 1, BackupScope::All, STOP_LEAVES));
+    let one = BackupScope::One("notes".into());
+    assert!(warns_after(scheduler, 1, one, Duration::ZERO));
+    assert!(!warns_after(scheduler, 1, BackupScope::All, Duration::ZERO));
 }
