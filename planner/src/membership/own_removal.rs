@@ -85,7 +85,11 @@ fn leave_broken_consensus(
     label: &DataLabel,
     why: &str,
 ) -> Decision {
-    let decision = leave_cluster(settings, seen, label, why);
+    let mut decision = leave_cluster(settings, seen, label, why);
+    // No removal is proven. The request for permission raises the alarm that names the cause.
+    decision
+        .alarms
+        .retain(|alarm| *alarm != Alarm::RemovedWithData);
     match decision.action {
         Action::Quarantine(_) => decision,
         _ if !seen.disk.collections => decision,

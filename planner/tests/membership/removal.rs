@@ -34,6 +34,14 @@ fn kept_for_the_operator(decision: &Decision) {
     assert!(alarmed(decision, |a| *a == Alarm::RemovedWithData));
 }
 
+#[track_caller]
+fn kept_without_claiming_a_removal(decision: &Decision) {
+    acts(decision, &Action::Wait);
+    assert_eq!(decision.phase, Phase::Fenced);
+    assert!(alarmed(decision, |a| matches!(a, Alarm::CannotRun(_))));
+    assert!(!alarmed(decision, |a| *a == Alarm::RemovedWithData));
+}
+
 #[test]
 fn a_consensus_that_stops_is_started_once_more_and_the_second_time_is_final() {
     let mut scene = Scene::member();
@@ -46,7 +54,7 @@ fn a_consensus_that_stops_is_started_once_more_and_the_second_time_is_final() {
         }
     }
     scene.seen.child = Child::Stopped;
-    kept_for_the_operator(&scene.wait(LOSS_TIMEOUT * 2));
+    kept_without_claiming_a_removal(&scene.wait(LOSS_TIMEOUT * 2));
     scene.seen.disk.collections = false;
     acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
 }
@@ -136,7 +144,7 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
         leader(true, false, None),
     ] {
         scene.at(2, no_grant);
-        kept_for_the_operator(&scene.round());
+        kept_without_claiming_a_removal(&scene.round());
     }
     scene.at(2, leader(true, false, cluster_identity()));
     let grant = QuarantineReason::Removed {
@@ -147,7 +155,7 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
     assert_eq!(decision.state, NodeState::HoldsData);
     // The leader was removed after sending its report, so the quarantine is no longer authorized.
     scene.seen.peers.clear();
-    kept_for_the_operator(&scene.round());
+    kept_without_claiming_a_removal(&scene.round());
 }
 
 /// One of three members. `listed` is whether the other two list this peer.
