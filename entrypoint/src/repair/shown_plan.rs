@@ -9,11 +9,6 @@ use serde_json::{Value, json};
 use crate::config::RepairMode;
 use crate::runtime::status::Status;
 
-/// The plan output of a task that is not the controller.
-pub(crate) fn idle() -> Value {
-    json!({ "steward": false, "why": "another task is the Raft leader" })
-}
-
 /// The plan output of a follower, which names the leader. `None` unless another peer is known to be the leader.
 pub(crate) fn of_follower(status: &Status) -> Option<Value> {
     let leader = status.seen.raft.as_ref()?.leader?;
