@@ -107,18 +107,20 @@ impl BackupContents {
             .filter(|p| p.backup == manifest.backup)
             .collect();
         let repository = manifest.format == REPOSITORY_FORMAT;
-        let collection_status = |entry: &CollectionEntry| BackedUpCollection {
-            complete: entry.complete,
-            failed: entry.files.iter().any(|file| {
-                Findings::of(verifications.iter().copied(), entry.index, file.shard)
-                    .is_failed(repository, running)
-            }),
-            test_restore_failed: entry.files.iter().any(|file| {
-                Findings::of(verifications.iter().copied(), entry.index, file.shard)
-                    .has_failed_test_restore()
-            }),
-            verified: verified(entry, &verifications),
-            restored: restored(entry, &verifications, running),
+        let collection_status = |entry: &CollectionEntry| {
+            let (mut failed, mut test_restore_failed) = (false, false);
+            for file in &entry.files {
+                let findings = Findings::of(verifications.iter().copied(), entry.index, file.shard);
+                failed |= findings.is_failed(repository, running);
+                test_restore_failed |= findings.has_failed_test_restore();
+            }
+            BackedUpCollection {
+                complete: entry.complete,
+                failed,
+                test_restore_failed,
+                verified: verified(entry, &verifications),
+                restored: restored(entry, &verifications, running),
+            }
         };
         let made_by = &manifest.source.qdrant;
         let entries = manifest.collections.iter();
