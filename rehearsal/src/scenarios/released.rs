@@ -1,9 +1,13 @@
 //! Checks a rolling update from the released version to this one and back, under writes. Each version must restore the
-//! other's backup, and this version must prune the old version's backups when they expire.
+//! other's backup, and this version must prune the old version's backups when they expire. It must also recover
+//! from a total loss on a store that only the old version has written.
+
+use std::collections::BTreeSet;
 
 use anyhow::Context;
 
 use super::corrupt_backup::made;
+use super::lose_everything::{self, RESTORED, lose, restored};
 use super::prelude::*;
 // Use the light write load: the released entrypoint does not report its Qdrant version, so shard transfers to its tasks
 // use `stream_records`.
@@ -41,6 +45,17 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 ]);
             },
             run: |world| Box::pin(pruned(world)),
+        },
+        Case {
+            name: "total-loss",
+            setup: |world| {
+                lose_everything::setup(world);
+                let of_the_loss = std::mem::take(&mut world.allowed.events);
+                setup(world);
+                world.allowed.events.extend(of_the_loss);
+                (world.size, world.at_least) = (3, 3);
+            },
+            run: |world| Box::pin(total_loss(world)),
         },
     ],
 };
@@ -81,6 +96,32 @@ async fn run(world: &World) -> Result<(), Failure> {
     .await?;
     restore(world, &points, &backup, then, under("from-this")).await?;
     end(world, points).await
+}
+
+/// Checks that this version restores the released version's backup after all tasks and disks are lost.
+async fn total_loss(world: &World) -> Result<(), Failure> {
+    world
+        .ecs
+        .deploy(older::image(&world.qdrant, world.folder())?);
+    let mut points = begin(world).await?;
+    let (then, backup) = (points.acknowledged(), made(world).await?);
+    // Block launches until the old tasks have exited, so that the two versions never run together.
+    let old = world.ecs.running();
+    let zones: BTreeSet<_> = old.iter().map(|task| task.zone.as_str()).collect();
+    for zone in &zones {
+        world.ecs.shut_zone(zone, true);
+    }
+    let since = lose(world, &mut points, then).await?;
+    let exited = || old.iter().all(|task| task.ended().is_some()).then_some(());
+    world
+        .aim("the exit of the old tasks", RESTORED, exited)
+        .await?;
+    world.ecs.roll_out(THIS);
+    for zone in &zones {
+        world.ecs.shut_zone(zone, false);
+    }
+    restored(world, points, since, backup.id).await?;
+    of_revision(world, THIS)
 }
 
 /// Checks that this version deletes the released version's expired backups, except the pinned one.
