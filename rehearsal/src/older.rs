@@ -41,6 +41,16 @@ pub(crate) fn entrypoint() -> Result<PathBuf> {
         .with_context(|| format!("{RELEASED}={}", Path::new(&named).display()))
 }
 
+/// Whether the released entrypoint has this variable, judged by the names in its binary.
+///
+/// # Errors
+/// When the binary cannot be read.
+pub(crate) fn knows(variable: &str) -> Result<bool> {
+    let binary = std::fs::read(entrypoint()?).context("read the released entrypoint")?;
+    let name = variable.as_bytes();
+    Ok(binary.windows(name.len()).any(|bytes| bytes == name))
+}
+
 /// Returns the task definition change that runs the released entrypoint. It also selects the older Qdrant, if one is
 /// configured and a real Qdrant is under test.
 ///

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
+use planner::records::backup::REPOSITORY_FORMAT;
 
 use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, restored};
@@ -74,6 +75,8 @@ fn setup(setup: &mut Setup) {
 
 /// Revision 1 of the task definition always runs the version under test.
 const THIS: u32 = 1;
+/// The first release does not have this variable, and refuses to start with it.
+const FORMAT_VARIABLE: &str = "ENTRYPOINT_BACKUP_FORMAT";
 
 async fn run(world: &World) -> Result<(), Failure> {
     let released = world
@@ -100,11 +103,25 @@ async fn run(world: &World) -> Result<(), Failure> {
 
 /// Checks that this version restores the released version's backup after all tasks and disks are lost.
 async fn total_loss(world: &World) -> Result<(), Failure> {
-    world
-        .ecs
-        .deploy(older::image(&world.qdrant, world.folder())?);
+    let mut released = older::image(&world.qdrant, world.folder())?;
+    // The interval's old name selects archives, so ask for the default format if the release has it.
+    let restic = older::knows(FORMAT_VARIABLE)?;
+    if restic {
+        released
+            .env
+            .insert(FORMAT_VARIABLE.to_owned(), "restic".to_owned());
+    }
+    world.ecs.deploy(released);
     let mut points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
+    let format = backup.manifest.as_ref().map(|manifest| manifest.format);
+    if restic != (format == Some(REPOSITORY_FORMAT)) {
+        let detail = format!("backup {} has format {format:?}", backup.id);
+        return Err(Failure::new(
+            "the release writes its default format",
+            detail,
+        ));
+    }
     // Block launches until the old tasks have exited, so that the two versions never run together.
     let old = world.ecs.running();
     let zones: BTreeSet<_> = old.iter().map(|task| task.zone.as_str()).collect();
