@@ -355,14 +355,11 @@ impl RestoreRequests {
             kept = pending.map(|(name, _)| name).collect();
         }
         if decision::effect_of(&record, &decision) == decision::DecisionEffect::Accept
+            && let Ok(catalog) = &catalog
+            && let Err(why) = decision::may_start_empty(&record, catalog.seen())
             && would_start_empty(&self.qdrant, &record).await?
         {
-            let backups = catalog.as_ref().map(BackupCatalog::seen);
-            if let Err(why) =
-                decision::may_start_empty(&record, backups.map_err(ToString::to_string))
-            {
-                return conflict(why);
-            }
+            return conflict(why);
         }
         decision.lost = match catalog {
             Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),

@@ -146,9 +146,7 @@ fn in_state(id: &str, state: BackupState) -> KnownBackup {
 
 #[track_caller]
 fn refusal(record: &RestoreProgress, backups: &[KnownBackup]) -> String {
-    may_start_empty(record, Ok(backups))
-        .unwrap_err()
-        .to_string()
+    may_start_empty(record, backups).unwrap_err().to_string()
 }
 
 #[test]
@@ -167,30 +165,18 @@ fn an_empty_start_is_refused_with_the_command_that_restores_the_newest_intact_ba
         let why = refusal(&waiting, &backups);
         assert!(why.contains(&command), "{why}");
     }
-    // The chosen backup is the one whose loss the operator accepts, so only an older one counts.
-    let backups = [seen(OLDER, &["notes"]), seen(SLOT, &["notes"])];
-    let why = refusal(&record(), &backups);
-    assert!(why.contains(&command), "{why}");
-    let only_the_chosen = [seen(SLOT, &["notes"])];
-    assert_eq!(
-        may_start_empty(&record(), Ok(only_the_chosen.as_slice())),
-        Ok(())
-    );
 }
 
 #[test]
-fn an_empty_start_is_refused_while_the_backups_are_unknown() {
-    let waiting = empty(generation(2));
-    let unlisted = may_start_empty(&waiting, Err("timeout".to_owned()));
-    assert!(unlisted.unwrap_err().to_string().contains("timeout"));
-    let unread = in_state(SLOT, BackupState::Unread("timeout".to_owned()));
-    assert!(refusal(&waiting, &[unread]).contains(SLOT));
+fn a_chosen_backup_that_cannot_be_restored_can_be_given_up() {
+    let backups = [seen(OLDER, &["notes"]), seen(SLOT, &["notes"])];
+    assert_eq!(may_start_empty(&record(), &backups), Ok(()));
 }
 
 #[test]
 fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
     let allowed = |record: &RestoreProgress, backups: &[KnownBackup]| {
-        may_start_empty(record, Ok(backups)).is_ok()
+        may_start_empty(record, backups).is_ok()
     };
     let waiting = empty(generation(2));
     assert!(allowed(&waiting, &[]));

@@ -145,8 +145,8 @@ impl Restore<'_, RestoreProgress> {
         }
         let running = context.oldest_qdrant();
         let catalog = BackupCatalog::read(&context.backup_store, &self.scope.store, &running).await;
-        let backups = catalog.as_ref().map(BackupCatalog::seen);
-        let backups = backups.map_err(|error| format!("{error:#}"));
+        // The store may be permanently lost, which is the main reason to accept the loss.
+        let backups = catalog.as_ref().map_or(&[][..], BackupCatalog::seen);
         decision::may_start_empty(&self.record, backups).map_err(|why| {
             StepError::Transient(format!("cannot apply the restore request from {by}: {why}"))
         })

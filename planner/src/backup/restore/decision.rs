@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::catalog::{BackupState, KnownBackup};
+use crate::backup::catalog::KnownBackup;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
@@ -94,50 +94,23 @@ pub fn has_restored(record: &RestoreProgress) -> bool {
     all.any(|at| matches!(at, CollectionProgress::Done { .. }))
 }
 
-/// Checks that accepting the loss may start an empty cluster. It may not while the restore could still try another
-/// backup: any backup if it has chosen none, and otherwise an older one. `backups` is an error if they cannot be
-/// listed.
+/// Checks that accepting the loss may start an empty cluster. It may not while no backup is chosen and one is intact.
+/// Once a backup is chosen, the operator can always give it up, so that a restore that cannot finish has a way out.
 ///
 /// # Errors
-/// Such a backup has an intact collection, or that is unknown. The message tells the operator what to do instead.
-pub fn may_start_empty(
-    record: &RestoreProgress,
-    backups: Result<&[KnownBackup], String>,
-) -> Result<(), Obstacle> {
-    let refuse = |why: String| -> Result<(), Obstacle> {
-        Err(format!(
-            "--accept-loss would start an empty cluster, but {why}; to start empty anyway, move both sets/ and restic/ \
-             out of the store and repeat the request"
+/// The message names the command that restores the newest intact backup.
+pub fn may_start_empty(record: &RestoreProgress, backups: &[KnownBackup]) -> Result<(), Obstacle> {
+    let intact = backups.iter().filter(|backup| {
+        !backup.tombstoned && !record.given_up.contains(&backup.id) && has_intact(record, backup)
+    });
+    match intact.map(|backup| backup.id).max() {
+        Some(id) if record.backup.is_none() => Err(format!(
+            "--accept-loss would start an empty cluster, but backup {id} has intact collections: run `entrypoint \
+             restore --backup {id}`"
         )
-        .into())
-    };
-    let backups = match backups {
-        Ok(backups) => backups,
-        Err(why) => {
-            return refuse(format!(
-                "the backups cannot be listed ({why}): restore access to the store"
-            ));
-        }
-    };
-    let mut untried = backups.iter().filter(|backup| {
-        !backup.tombstoned
-            && !record.given_up.contains(&backup.id)
-            && record.backup.is_none_or(|chosen| backup.id < chosen)
-    });
-    let intact = untried.clone().filter(|backup| has_intact(record, backup));
-    if let Some(id) = intact.map(|backup| backup.id).max() {
-        return refuse(format!(
-            "backup {id} has intact collections: run `entrypoint restore --backup {id}`"
-        ));
+        .into()),
+        _ => Ok(()),
     }
-    let unread = untried.find_map(|backup| match &backup.state {
-        BackupState::Unread(why) => Some(format!(
-            "backup {} cannot be read and may be intact ({why}): restore access to it",
-            backup.id
-        )),
-        _ => None,
-    });
-    unread.map_or(Ok(()), refuse)
 }
 
 /// Whether `backup` covers all collections, and at least one of them is complete and not known to be corrupt.
