@@ -156,9 +156,10 @@ pub fn all_loads_ended(
 }
 
 /// Checks that a half-restored collection can be deleted now, because no peer is still loading a replica. Qdrant stops
-/// applying the Raft log until the snapshot recoveries of a deleted collection have ended. A load also ends by
-/// activating its replica by the collection's name, so a dead peer that returns would add an empty Active replica to
-/// a collection that has been re-created since. Qdrant rejects that only from a peer that was removed.
+/// applying the Raft log until the snapshot recoveries of a deleted collection have ended; patch 0005 cancels only
+/// their downloads. A load also ends by activating its replica by the collection's name, so a dead peer that returns
+/// would add an empty Active replica to a collection that has been re-created since. Qdrant rejects that only from a
+/// peer that was removed.
 ///
 /// # Errors
 /// The peer that is dead, has not reported, or is still loading.
