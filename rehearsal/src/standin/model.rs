@@ -66,6 +66,9 @@ pub(crate) enum Op {
         settings: Value,
         shards: BTreeMap<u32, Vec<u64>>,
         uuid: u64,
+        /// The proposer's limit. Qdrant checks its limit when it applies the entry, so concurrent requests cannot
+        /// exceed it (upstream toc/create_collection.rs:91).
+        max_collections: Option<u64>,
     },
     /// Change some of a collection's parameters, metadata or strict mode settings.
     UpdateCollection {
@@ -295,10 +298,18 @@ impl Model {
                 settings,
                 shards,
                 uuid,
+                max_collections,
             } => {
                 if self.collections.contains_key(name) {
                     let why = format!("Collection `{name}` already exists!");
                     return Err(ApiError::conflict(why));
+                }
+                if let Some(most) = max_collections
+                    && self.collections.len() as u64 >= *most
+                {
+                    return Err(ApiError::bad_request(format!(
+                        "Can't create collection with name {name}. Max collections limit reached: {most}"
+                    )));
                 }
                 if self.aliases.contains_key(name) {
                     return Err(ApiError::bad_input(format!(

@@ -138,6 +138,7 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
                 .map(|id| (*id, vec![me]))
                 .collect(),
             uuid: collection.uuid,
+            max_collections: None,
         };
         let states = own.into_iter().map(|shard_id| Op::SetReplica {
             collection: name.clone(),

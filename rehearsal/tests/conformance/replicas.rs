@@ -289,6 +289,23 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
     nodes[0].write(30..40).await;
 }
 
+/// The collection limit is checked when the Raft entry is applied, so only one of two concurrent requests succeeds.
+async fn concurrent_creations_respect_the_collection_limit(lab: Lab) {
+    let node = lab
+        .node(1)
+        .env("QDRANT__STORAGE__MAX_COLLECTIONS", "1")
+        .start();
+    node.leads_itself().await;
+    let body = json!({"vectors": {"size": 1, "distance": "Dot"}});
+    let (a, b) = tokio::join!(
+        node.put("/collections/a", body.clone()),
+        node.put("/collections/b", body)
+    );
+    let mut statuses = [a.status, b.status];
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 400], "{a:?} {b:?}");
+}
+
 /// If a create request omits replication settings, the receiving node uses the defaults from its own configuration.
 async fn defaults_of_collections(lab: Lab) {
     let node = lab
@@ -378,4 +395,5 @@ crate::behaviours!(
     too_few_replicas_refuse_a_write,
     raising_the_factor_creates_no_replicas,
     defaults_of_collections,
+    concurrent_creations_respect_the_collection_limit,
 );

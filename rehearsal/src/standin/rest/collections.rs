@@ -142,14 +142,6 @@ pub(super) async fn create(
                 "Collection `{name}` already exists!"
             )));
         }
-        let count = api.node.read(|inner| inner.model.collections.len()) as u64;
-        if let Some(most) = api.node.settings.max_collections
-            && count >= most
-        {
-            return Err(ApiError::bad_request(format!(
-                "Can't create collection with name {name}. Max collections limit reached: {most}"
-            )));
-        }
         let number = |key: &str, default: u64| match request.get(key) {
             None | Some(Value::Null) => Ok(default),
             Some(value) => value.as_u64().filter(|n| *n > 0).ok_or_else(|| {
@@ -192,6 +184,7 @@ pub(super) async fn create(
             settings: config::settings(&request)?,
             shards,
             uuid: rand::random(),
+            max_collections: api.node.settings.max_collections,
         };
         api.node.propose_and_wait(Payload::Op(op), timeout).await?;
         let limit = timeout.unwrap_or(META_OP_WAIT);
