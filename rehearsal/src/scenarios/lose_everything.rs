@@ -253,8 +253,7 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     restored(world, points, since, newest.id).await
 }
 
-/// The new Qdrant nodes are limited to one collection. That collection must be served, and an alarm must report the
-/// other.
+/// Qdrant refuses to create one of two collections. The other must be served, and an alarm must name the refused one.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     // Create the second collection directly, or the harness would expect it to be restored. Put a replica on every
@@ -270,9 +269,9 @@ async fn one_is_refused(world: &World) -> Result<(), Failure> {
         .await?;
     let (points, _) = one_more(world, points).await?;
     let (mut points, then) = one_more(world, points).await?;
-    world.ecs.change("QDRANT__STORAGE__MAX_COLLECTIONS", "1");
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?;
+    from.invalidate_config(TENANTS)?;
     restored(world, points, since, from.id).await?;
     let alarmed = || {
         let sample = world.observer.latest();

@@ -57,6 +57,26 @@ impl Backup {
         .context("write a manifest")
     }
 
+    /// Gives a collection in the manifest zero shards, so that Qdrant refuses to create it.
+    pub(crate) fn invalidate_config(&self, collection: &str) -> Result<()> {
+        let mut manifest = self
+            .manifest
+            .clone()
+            .context("the backup has no manifest")?;
+        let shards = manifest
+            .collections
+            .iter_mut()
+            .find(|it| it.name.0 == collection)
+            .and_then(|it| it.description.as_mut())
+            .and_then(|it| it.config.pointer_mut("/params/shard_number"));
+        *shards.context("the backup has no configuration for the collection")? = 0.into();
+        fs::write(
+            self.folder.join(layout::MANIFEST),
+            serde_json::to_vec(&manifest)?,
+        )
+        .context("write a manifest")
+    }
+
     /// Damages the backup's first file.
     ///
     /// # Errors

@@ -121,7 +121,7 @@ impl Restore<'_, RestoreProgress> {
                 )))
             }
             DecisionEffect::Accept => {
-                self.ensure_loss_is_acceptable(&decision.by).await?;
+                self.refuse_needless_loss(&decision.by).await?;
                 let accepted = decision::accept(&self.record, &decision.by);
                 self.write(&accepted).await?;
                 tracing::warn!(
@@ -137,19 +137,26 @@ impl Restore<'_, RestoreProgress> {
 
     /// Checks again that accepting the loss abandons no intact backup. The store may have changed since the request, and
     /// a task of an earlier release records the request without this check.
-    async fn ensure_loss_is_acceptable(&self, by: &str) -> StepResult<()> {
+    async fn refuse_needless_loss(&self, by: &str) -> StepResult<()> {
         let context = self.context;
-        let empty = would_start_empty(&context.client, &self.record).await;
-        if !empty.map_err(|error| transient(&error))? {
-            return Ok(());
-        }
         let running = context.oldest_qdrant();
         let catalog = BackupCatalog::read(&context.backup_store, &self.scope.store, &running).await;
         // The store may be permanently lost, which is the main reason to accept the loss.
         let backups = catalog.as_ref().map_or(&[][..], BackupCatalog::seen);
-        decision::may_start_empty(&self.record, backups).map_err(|why| {
-            StepError::Transient(format!("cannot apply the restore request from {by}: {why}"))
-        })
+        let Err(why) = decision::may_start_empty(&self.record, backups) else {
+            return Ok(());
+        };
+        let empty = would_start_empty(&context.client, &self.record).await;
+        if !empty.map_err(|error| transient(&error))? {
+            return Ok(());
+        }
+        // Delete the request, or it would take effect as soon as one listing of the store fails.
+        self.ensure_current().await?;
+        let deleted = metadata::RESTORE_DECISION.delete(&context.client).await;
+        deleted.map_err(|error| transient(&error))?;
+        Err(StepError::Transient(format!(
+            "discarded the restore request from {by}: {why}"
+        )))
     }
 
     /// Switches to the backup that an operator chose, overriding the automatic choice.

@@ -50,7 +50,7 @@ pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, Metad
 }
 
 /// Whether accepting the loss would leave no data: disaster recovery has restored nothing, and no collection that it did
-/// not create has points.
+/// not create has points. A collection that cannot be counted may have some.
 pub(in crate::backup) async fn would_start_empty(
     client: &Client,
     record: &RestoreProgress,
@@ -60,7 +60,9 @@ pub(in crate::backup) async fn would_start_empty(
     }
     for name in client.collections().await? {
         let name = CollectionName(name);
-        if !record.collections.contains_key(&name) && client.count(&name.0, true, None).await? > 0 {
+        if !record.collections.contains_key(&name)
+            && !matches!(client.count(&name.0, true, None).await, Ok(0))
+        {
             return Ok(false);
         }
     }
