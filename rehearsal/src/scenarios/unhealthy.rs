@@ -4,13 +4,15 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
+use qdrant_api::{ApiKey, Client};
 use serde_json::{Value, json};
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, begin};
 use crate::direct::Direct;
+use crate::observe::copies::Look;
 
 macro_rules! cases {
     ($($name:literal, $setup:expr, $damage:expr, $evidence:literal;)*) => {
@@ -72,7 +74,7 @@ fn killed_while_loading(disk: &Path) -> Result<()> {
 
 fn empty(disk: &Path, file: &str) -> Result<()> {
     let path = disk.join("storage").join(file);
-    anyhow::ensure!(path.exists(), "{} does not exist", path.display());
+    ensure!(path.exists(), "{} does not exist", path.display());
     Ok(std::fs::write(path, "")?)
 }
 
@@ -133,6 +135,16 @@ async fn run(
         )
         .await?;
     reads_its_replicas(world, &task).await?;
+    // Older samples show the damaged replicas as Active. They must not end the task's exemption from the invariants
+    // while the transfers that replace those replicas are still running.
+    let loaded = world.timeline.now();
+    let newer = |look: &Look| -> Result<()> {
+        ensure!(look.at > loaded, "the latest sample is older");
+        Ok(())
+    };
+    world
+        .until_copies("a sample of the loaded replicas", timing::REPAIRED, newer)
+        .await?;
     world
         .repaired("a Qdrant was unhealthy", since, world.size())
         .await?;
@@ -142,11 +154,14 @@ async fn run(
     points.audit(world).await.map(drop)
 }
 
-/// Waits until the task's Qdrant can read each of its replicas. The replica states do not show that: Raft lists a
-/// replica as Active whether or not it is loaded.
+/// Waits until the task's Qdrant has loaded each of its replicas and can read it. The replica states do not show that:
+/// Raft lists a replica as Active whether or not it is loaded.
 async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
     let (direct, host) = (Direct::new()?, task.address.to_string());
+    let qdrant = qdrant_of(task)?;
     let reads = async || {
+        let unloaded = qdrant.inspect().await?.unloaded;
+        ensure!(unloaded.is_empty(), "not loaded: {unloaded:?}");
         let cluster = direct
             .get(&host, &format!("/collections/{COLLECTION}/cluster"))
             .await?;
@@ -174,4 +189,10 @@ async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
             Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
         }
     }
+}
+
+fn qdrant_of(task: &Task) -> Result<Client> {
+    let base = format!("http://{}:6333", task.address).parse()?;
+    let key = ApiKey::new(&task.api_key)?;
+    Ok(Client::new(base, Some(key), timing::WATCH)?)
 }
