@@ -145,7 +145,7 @@ pub enum Purpose {
     },
     /// The replica is missing data that other replicas have.
     Lacks(MissingData),
-    /// The replica has failed to become Active for the given duration.
+    /// The replica has failed to become Active for the given duration, which is `Duration::MAX` if it is not loaded.
     NotRecovering(Duration),
     /// The shard has an extra replica, because a replica came back after it had been replaced.
     OneTooMany,
@@ -332,6 +332,9 @@ impl fmt::Display for Purpose {
             Self::LossIsFinal => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
             Self::OneLivingCopy => f.write_str("only one healthy replica is left"),
             Self::TooFew { present, wanted } => write!(f, "{present} of {wanted} replicas"),
+            Self::NotRecovering(lasted) if *lasted == Duration::MAX => {
+                f.write_str("the target replica is not loaded")
+            }
             Self::NotRecovering(lasted) => {
                 write!(
                     f,

@@ -33,6 +33,8 @@ pub struct ControllerMemory {
     away: Duration,
     /// How long each transfer has been observed, by shard, source and target.
     transfers: BTreeMap<(ShardRef, PeerId, PeerId), Duration>,
+    /// The time since the last transfer to each replica that its peer still reports as not loaded.
+    reloaded: BTreeMap<(ShardRef, PeerId), Duration>,
     granted: Option<Granted>,
     leaving: Option<(DrainOrder, Duration, Duration)>,
     repair_stalled: Duration,
@@ -113,6 +115,7 @@ impl ControllerMemory {
             self.not_stopped_by_ecs.clear();
         }
         self.observe_orders(step, view);
+        self.observe_reloads(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
             // Do not advance the idle timer while the action is being retried, however long the attempt takes.
@@ -140,6 +143,23 @@ impl ControllerMemory {
             })
         });
         asked.chain(leaving).collect()
+    }
+
+    fn observe_reloads(&mut self, step: Duration, view: &ClusterView) {
+        for since in self.reloaded.values_mut() {
+            *since = since.saturating_add(step);
+        }
+        // A short transfer can start and finish between two iterations, so requested transfers count too.
+        let requested = self.asked.iter().filter_map(|it| it.action.transfer());
+        let requested = requested.map(|(shard, _, to)| (shard, to));
+        let running = self.transfers.keys().map(|(shard, _, to)| (shard, *to));
+        for (shard, to) in requested.chain(running) {
+            self.reloaded.insert((shard.clone(), to), Duration::ZERO);
+        }
+        self.reloaded.retain(|(shard, peer), _| {
+            let peer = view.peers.get(peer);
+            peer.is_some_and(|peer| peer.details.health.unloaded.contains(shard))
+        });
     }
 
     fn observe_orders(&mut self, step: Duration, view: &ClusterView) {
@@ -306,6 +326,11 @@ impl ControllerMemory {
         transfers.any(|((_, from, to), age)| {
             (*from == peer || *to == peer) && *age >= settings.replacement_wait
         })
+    }
+
+    /// The time since the last transfer to this replica, if its peer has reported it as not loaded ever since.
+    pub(crate) fn since_reload(&self, shard: &ShardRef, peer: PeerId) -> Option<Duration> {
+        self.reloaded.get(&(shard.clone(), peer)).copied()
     }
 
     /// The failure record of this action while it is backing off; otherwise `None`.

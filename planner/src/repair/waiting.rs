@@ -264,6 +264,13 @@ impl fmt::Display for Waiting {
                 shard,
                 peer,
                 inactive_for,
+            } if *inactive_for == Duration::MAX => {
+                write!(f, "the replica of {shard} on peer {peer} is not loaded")
+            }
+            Self::Recovering {
+                shard,
+                peer,
+                inactive_for,
             } => write!(
                 f,
                 "the replica of {shard} on peer {peer} has been recovering for {} s",

@@ -5,9 +5,11 @@ use std::time::Duration;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::guard::{Refusal, may_act};
+use planner::repair::memory::ControllerMemory;
+use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
-use crate::guards::{FOUR, ONE, TWO, collection, ends, good, shard, transfer};
+use crate::guards::{FOUR, ONE, THREE, TWO, collection, ends, good, hold, shard, transfer};
 
 fn ask(view: &ClusterView, action: &RepairAction) -> Result<(), Refusal> {
     may_act(&ControllerSettings::default(), view, action)
@@ -36,6 +38,53 @@ fn an_unloaded_replica_does_not_count_and_is_replaced_immediately() {
     assert_eq!(ask(&view, &drop), Err(Refusal::LastCopy(shard(0))));
     assert_eq!(ask(&view, &replicate(TWO, FOUR)), Err(Refusal::Source(TWO)));
     assert_eq!(ask(&view, &replicate(ONE, TWO)), Ok(()));
+}
+
+#[test]
+fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
+    let settings = ControllerSettings::default();
+    let mut loaded = good();
+    loaded.peers.remove(&THREE);
+    hold(&mut loaded, 1, TWO, true);
+    // With a second source, the backoff of the first transfer does not prevent another one.
+    hold(&mut loaded, 0, FOUR, true);
+    let mut unloaded = loaded.clone();
+    let health = &mut unloaded.peers.get_mut(&TWO).unwrap().details.health;
+    health.unloaded = [shard(0)].into();
+    unloaded.mark_unloaded();
+    let mut running = unloaded.clone();
+    collection(&mut running).transfers = vec![transfer(0, ONE, TWO, Duration::ZERO)];
+
+    let overwrite = |memory: &ControllerMemory| {
+        let actions = plan_repairs(&settings, memory, &unloaded).actions;
+        let mut actions = actions.into_iter().map(|planned| planned.action);
+        actions.find(|action| matches!(action, RepairAction::Replicate { to: TWO, .. }))
+    };
+    let plan = plan_repairs(&settings, &ControllerMemory::default(), &unloaded);
+    let logged = plan.actions[0].to_string();
+    assert!(logged.ends_with("is not loaded)"), "{logged}");
+
+    let step = Duration::from_secs(6);
+    for (requested, observed) in [(true, true), (true, false), (false, true)] {
+        let mut memory = ControllerMemory::default();
+        let first = overwrite(&memory).unwrap();
+        if requested {
+            memory.begin(&settings, first);
+        }
+        if observed {
+            memory.observe(&settings, step, &running);
+        }
+        memory.observe(&settings, step, &unloaded);
+        assert_eq!(overwrite(&memory), None, "{requested} {observed}");
+
+        let mut persists = memory.clone();
+        persists.observe(&settings, settings.resync_timeout, &unloaded);
+        assert!(overwrite(&persists).is_some(), "the transfer did not help");
+
+        memory.observe(&settings, step, &loaded);
+        memory.observe(&settings, step, &unloaded);
+        assert!(overwrite(&memory).is_some(), "this is a new report");
+    }
 }
 
 #[test]

@@ -194,6 +194,10 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
             .replicas
             .get(to)
             .map_or(Duration::ZERO, |c| c.inactive_for);
+        // A node's report lags behind Raft by seconds. If it still lists the replica as not loaded after a transfer, it
+        // probably predates that transfer, and another one would overwrite a healthy replica.
+        let since_reload = builder.memory.since_reload(&degraded.name, *to);
+        let inactive_for = since_reload.map_or(inactive_for, |since| since.min(inactive_for));
         builder.wait(Waiting::Recovering {
             shard: degraded.name.clone(),
             peer: *to,
