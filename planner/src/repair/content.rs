@@ -183,6 +183,12 @@ impl<Id: Ord> Candidates<Id> {
         });
     }
 
+    /// Whether two reads in a row show the same difference, with no write pending between them. That makes the
+    /// remaining reads urgent, but does not yet justify a repair.
+    pub fn any_persists(&self) -> bool {
+        self.points.values().any(|point| point.reads > 1)
+    }
+
     /// Classifies the points as differing or changing; `None` if a pending write may still explain a difference.
     pub fn finish(self) -> Option<Confirmed<Id>> {
         let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());

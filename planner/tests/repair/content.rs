@@ -89,6 +89,20 @@ fn nothing_is_confirmed_while_a_replica_has_pending_writes() {
 }
 
 #[test]
+fn a_difference_that_client_writes_explain_is_not_urgent() {
+    let mut candidates = Candidates::new(read(&[&[1, 1, 2]]));
+    assert!(!candidates.any_persists());
+    for (hashes, drained, persists) in [
+        ([1, 1, 2], false, false),
+        ([2, 2, 3], true, false),
+        ([2, 2, 3], true, true),
+    ] {
+        candidates.reread(read(&[&hashes]), drained);
+        assert_eq!(candidates.any_persists(), persists);
+    }
+}
+
+#[test]
 fn replicas_have_not_caught_up_while_one_alone_holds_a_write() {
     let ticks = |all: &[u64]| {
         let of = |tick: &u64| {

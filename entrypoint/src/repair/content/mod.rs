@@ -23,7 +23,7 @@ use qdrant_api::Client;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::rules::Rules;
-use self::throttle::Throttle;
+use self::throttle::{Priority, Throttle};
 use super::Findings;
 use super::compare_copies::{FEW, SOON, UNHURRIED};
 use crate::config::RepairMode;
@@ -199,7 +199,12 @@ impl ContentVerifier {
     }
 
     /// Returns a collection's comparison rules, from the cache if they are at most `max_age` old.
-    async fn rules(&self, collection: &CollectionName, max_age: Duration) -> anyhow::Result<Rules> {
+    async fn rules(
+        &self,
+        collection: &CollectionName,
+        max_age: Duration,
+        priority: Priority,
+    ) -> anyhow::Result<Rules> {
         let cached = || {
             let cached = self.cached_rules().get(collection).cloned();
             cached
@@ -219,7 +224,7 @@ impl ContentVerifier {
                 .insert(collection.clone(), (Instant::now(), rules.clone()));
             Ok(rules)
         };
-        self.throttle.run(throttle::COMPARING, read).await
+        self.throttle.run(priority, read).await
     }
 
     fn cached_rules(&self) -> MutexGuard<'_, BTreeMap<CollectionName, (Instant, Rules)>> {

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 
 use super::digest::{self, PageDigest, PageRequest};
 use super::ranges::IdRange;
-use super::{ContentVerifier, Replicas, throttle};
+use super::throttle::Priority;
+use super::{ContentVerifier, Replicas};
 use crate::platform::discovery::host_of;
 use crate::repair::compare_copies::ticks_of;
 
@@ -34,8 +35,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Reader {
     pub verifier: Arc<ContentVerifier>,
     pub shard: ShardRef,
-    /// The throttle's ratio of total time to reading time.
-    pub period: u32,
+    pub priority: Priority,
     /// The number of points to request in the next page.
     limit: usize,
     last_read: Option<Instant>,
@@ -46,7 +46,7 @@ impl Reader {
         Self {
             verifier,
             shard,
-            period: throttle::COMPARING,
+            priority: Priority::Routine,
             limit: FIRST_LIMIT,
             last_read: None,
         }
@@ -68,7 +68,7 @@ impl Reader {
     }
 
     /// Finds the points that differ between replicas in the first page of `range`. Also returns the part of `range`
-    /// that the page covers, and the remaining part.
+    /// that the page covers, and the remaining part. Raises the priority once a difference persists.
     pub(crate) async fn confirm(
         &mut self,
         replicas: &Replicas,
@@ -80,7 +80,7 @@ impl Reader {
         if !differing.is_empty() {
             // Refresh the comparison tolerances, because a named vector may have been added since they were read.
             self.verifier
-                .rules(&self.shard.collection, REREAD_PAUSE)
+                .rules(&self.shard.collection, REREAD_PAUSE, self.priority)
                 .await?;
         }
         let mut candidates = Candidates::new(differing);
@@ -97,6 +97,9 @@ impl Reader {
                 offset = next;
             }
             candidates.reread(differing, drained && !self.hides_points(replicas).await?);
+            if candidates.any_persists() {
+                self.priority = Priority::Urgent;
+            }
         }
         let confirmed = candidates
             .finish()
@@ -195,7 +198,7 @@ impl Reader {
     ) -> Result<Vec<PageDigest>> {
         let verifier = Arc::clone(&self.verifier);
         let rules = verifier
-            .rules(&self.shard.collection, verifier.interval)
+            .rules(&self.shard.collection, verifier.interval, self.priority)
             .await?;
         if let Some(last) = self.last_read {
             tokio::time::sleep_until(last + rules.gap).await;
@@ -215,7 +218,7 @@ impl Reader {
         let requests: Vec<_> = requests.collect();
         let pages = verifier
             .throttle
-            .run(self.period, try_join_all(requests))
+            .run(self.priority, try_join_all(requests))
             .await;
         self.last_read = Some(Instant::now());
         let pages = pages?;

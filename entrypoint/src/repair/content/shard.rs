@@ -3,6 +3,7 @@
 //! A transfer cannot make identical pages differ, so the scan resumes after an interruption. The vote authorizes
 //! repairs, so it restarts whenever the replicas change.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,9 +16,13 @@ use qdrant_api::PointId;
 use super::marks::{marks_of, shown_marks};
 use super::ranges::{self, IdRange};
 use super::reader::Reader;
-use super::{ContentVerifier, Replicas, active_replicas, rewrite, throttle};
+use super::throttle::Priority;
+use super::{ContentVerifier, Replicas, active_replicas, rewrite};
 use crate::config::RepairMode;
 use crate::events;
+
+/// How many repairs in a row may postpone a scan that is due. Each replica may need a repair of its own.
+const MAX_FOLLOW_UPS: u32 = 8;
 
 pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
     let mut reader = Reader::new(Arc::clone(&verifier), shard.clone());
@@ -26,8 +31,7 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
     loop {
         let start = Instant::now();
         let mut scan = scan(&mut reader).await;
-        // Known differences are rechecked without a full scan, but only until `next_scan`, since new ones may appear.
-        let next_scan = Instant::now() + start.elapsed().max(verifier.rest());
+        let mut rechecks = Rechecks::until(Instant::now() + start.elapsed().max(verifier.rest()));
         let mut verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
         verifier.update_status(|status| {
             status
@@ -36,7 +40,7 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
                 .entry(shard.clone())
                 .and_modify(|at| *at = Instant::now());
         });
-        while verdict != Verdict::Equal && Instant::now() < next_scan {
+        while rechecks.take(&verdict, Instant::now()) {
             if !matches!(verdict, Verdict::Rewrite(_)) {
                 tokio::time::sleep(verifier.soon()).await;
             }
@@ -44,6 +48,33 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
         }
         if verdict == Verdict::Equal {
             tokio::time::sleep(verifier.rest()).await;
+        }
+    }
+}
+
+/// Limits how long known differences are rechecked without a full scan, since new ones may appear.
+struct Rechecks {
+    next_scan: Instant,
+    follow_ups: Range<u32>,
+}
+
+impl Rechecks {
+    fn until(next_scan: Instant) -> Self {
+        Self {
+            next_scan,
+            follow_ups: 0..MAX_FOLLOW_UPS,
+        }
+    }
+
+    /// Whether to recheck the known differences after `verdict`. A repair is followed up even if a scan is due:
+    /// otherwise the repair of the next replica, and the end of the alarm, would wait for that whole scan.
+    fn take(&mut self, verdict: &Verdict, now: Instant) -> bool {
+        match verdict {
+            Verdict::Equal => false,
+            Verdict::Inconclusive | Verdict::Alarm => now < self.next_scan,
+            Verdict::Rewrite(_) | Verdict::Replace(_) => {
+                now < self.next_scan || self.follow_ups.next().is_some()
+            }
         }
     }
 }
@@ -56,7 +87,7 @@ struct Scan {
 }
 
 async fn scan(reader: &mut Reader) -> Scan {
-    reader.period = throttle::COMPARING;
+    reader.priority = Priority::Routine;
     let marks = shown_marks(
         &reader.verifier.findings.shared_status.borrow(),
         &reader.shard,
@@ -113,9 +144,6 @@ async fn vote_and_act(
         while let Some(range) = rest {
             let (points, page, after) = confirm(reader, replicas, &range).await;
             tally.add(&points, name);
-            if !points.differing.is_empty() {
-                reader.period = throttle::REPAIRING;
-            }
             if !points.differing.is_empty() || !points.changing.is_empty() {
                 ranges::push(&mut unequal, page);
             }
@@ -139,9 +167,9 @@ async fn vote_and_act(
     if matches!(verdict, Verdict::Rewrite(_)) && verifier.mode == RepairMode::DryRun {
         return Ok(Verdict::Alarm);
     }
-    reader.period = match verdict {
-        Verdict::Rewrite(_) => throttle::REPAIRING,
-        _ => throttle::COMPARING,
+    reader.priority = match verdict {
+        Verdict::Rewrite(_) | Verdict::Replace(_) => Priority::Urgent,
+        Verdict::Equal | Verdict::Inconclusive | Verdict::Alarm => Priority::Routine,
     };
     verifier.findings.mark(&shard, tally.marks(&verdict));
     match &verdict {
@@ -149,7 +177,7 @@ async fn vote_and_act(
         Verdict::Replace(outvoted) => replaced.extend(outvoted),
         Verdict::Rewrite(target) => {
             if let Err(error) = rewrite::replica(reader, replicas, *target, &scan.suspects).await {
-                reader.period = throttle::COMPARING;
+                reader.priority = Priority::Routine;
                 tracing::warn!(
                     event = events::REPAIR_FAILED,
                     "Cannot overwrite the divergent points of shard {shard} on peer {target}; retrying later: {error:#}"
@@ -187,5 +215,36 @@ fn name(id: &PointId) -> String {
     match id {
         PointId::Num(number) => number.to_string(),
         PointId::Uuid(uuid) => uuid.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use planner::ids::PeerId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_repair_postpones_a_scan_that_is_due_and_not_forever() {
+        let early = Instant::now();
+        let due = early + Duration::from_secs(1);
+        let granted = |verdict: &Verdict, now| {
+            let mut rechecks = Rechecks::until(due);
+            (0..100)
+                .map(|_| u32::from(rechecks.take(verdict, now)))
+                .sum::<u32>()
+        };
+        for (verdict, expected) in [
+            (Verdict::Equal, (0, 0)),
+            (Verdict::Inconclusive, (100, 0)),
+            (Verdict::Alarm, (100, 0)),
+            (Verdict::Rewrite(PeerId(1)), (100, MAX_FOLLOW_UPS)),
+            (Verdict::Replace(Replaced::new()), (100, MAX_FOLLOW_UPS)),
+        ] {
+            let actual = (granted(&verdict, early), granted(&verdict, due));
+            assert_eq!(actual, expected, "{verdict:?}");
+        }
     }
 }

@@ -5,33 +5,45 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The ratio of total time to reading time: 100 means that reads take 1% of the time. A busy Qdrant responds more
-/// slowly and is therefore read less often. A larger share raises the p99 latency of searches.
-pub(super) const COMPARING: u32 = 100;
-/// The ratio of total time to reading time once points are known to differ. It is lower than [`COMPARING`] because
-/// clients read wrong values until the repair ends.
-pub(super) const REPAIRING: u32 = 5;
-/// Unused read budget accumulates for up to this long, so that a small shard is compared without delays.
-const CREDIT: Duration = Duration::from_secs(30);
+/// Unused read time accumulates up to this amount, so that a small shard is compared without delays even on a slow
+/// node. Routine reads save up that much in five minutes, the default interval between two comparisons.
+const BURST: Duration = Duration::from_secs(3);
 /// The longest pause that the throttle imposes after one read, even if that read timed out.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs reads one at a time in arrival order, so that a large shard does not block the others.
+/// The budget that a read is charged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// No difference is known. A larger budget would raise the p99 latency of searches.
+    Routine,
+    /// Points are known to differ, and clients read wrong values until the repair ends.
+    Urgent,
+}
+
+/// Runs the reads of each priority one at a time in arrival order, so that a large shard does not block the others.
+/// Each priority has its own queue, so that a repair never waits for the long pauses between routine reads.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    next: Mutex<Option<Instant>>,
+    next_routine: Mutex<Option<Instant>>,
+    next_urgent: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
-    pub(crate) async fn run<T>(&self, period: u32, read: impl Future<Output = T>) -> T {
-        let mut next = self.next.lock().await;
+    pub(crate) async fn run<T>(&self, priority: Priority, read: impl Future<Output = T>) -> T {
+        // `ratio` is total time over reading time, so reads take 1% or 20% of the time. A busy Qdrant responds more
+        // slowly and is therefore read less often.
+        let (next, ratio): (_, u32) = match priority {
+            Priority::Routine => (&self.next_routine, 100),
+            Priority::Urgent => (&self.next_urgent, 5),
+        };
+        let mut next = next.lock().await;
         if let Some(next) = *next {
             tokio::time::sleep_until(next).await;
         }
         let start = Instant::now();
         let result = read.await;
-        let cost = (start.elapsed() * period).min(LONGEST_PAUSE);
-        let earliest = start.checked_sub(CREDIT).unwrap_or(start);
+        let cost = (start.elapsed() * ratio).min(LONGEST_PAUSE);
+        let earliest = start.checked_sub(BURST * ratio).unwrap_or(start);
         *next = Some(next.map_or(earliest, |next| next.max(earliest)) + cost);
         result
     }
@@ -39,25 +51,39 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
+    use super::Priority::{Routine, Urgent};
     use super::*;
 
+    /// Runs `count` reads of 10 ms each, and returns the total time in milliseconds.
+    async fn reads(throttle: &Throttle, priority: Priority, count: u32) -> u128 {
+        let start = Instant::now();
+        for _ in 0..count {
+            let read = async { tokio::time::sleep(Duration::from_millis(10)).await };
+            throttle.run(priority, read).await;
+        }
+        start.elapsed().as_millis()
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn reads_take_one_percent_of_the_time_once_the_credit_is_used() {
-        let throttle = Throttle::default();
-        let reads = async |count| {
-            let start = Instant::now();
-            for _ in 0..count {
-                throttle
-                    .run(COMPARING, async {
-                        tokio::time::sleep(Duration::from_millis(10)).await
-                    })
-                    .await;
+    async fn reads_take_their_share_of_the_time_after_a_bounded_burst() {
+        for (priority, throttled) in [(Routine, 100_000), (Urgent, 5_000)] {
+            let throttle = Throttle::default();
+            // The second pass shows that an idle hour saves up no more than the burst.
+            for _ in 0..2 {
+                tokio::time::sleep(Duration::from_secs(3600)).await;
+                assert_eq!(reads(&throttle, priority, 300).await, 3_000);
+                reads(&throttle, priority, 100).await;
+                assert_eq!(reads(&throttle, priority, 100).await, throttled);
             }
-            start.elapsed().as_millis()
-        };
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn urgent_reads_do_not_wait_for_routine_reads() {
+        let throttle = Throttle::default();
         tokio::time::sleep(Duration::from_secs(3600)).await;
-        assert_eq!(reads(20).await, 200);
-        reads(20).await;
-        assert_eq!(reads(100).await, 100_000);
+        reads(&throttle, Routine, 400).await;
+        let both = tokio::join!(reads(&throttle, Routine, 1), reads(&throttle, Urgent, 10));
+        assert_eq!(both, (1_000, 100));
     }
 }
