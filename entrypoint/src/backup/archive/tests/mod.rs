@@ -1,6 +1,7 @@
 //! Tests the verifier with archives built by the `tar` crate, which Qdrant uses too. This module covers the tar format,
-//! and [`rules`] the contents of a shard snapshot.
+//! [`removals`] missing byte ranges, and [`rules`] the contents of a shard snapshot.
 
+mod removals;
 mod rules;
 
 use std::fs::{self, File};
@@ -383,16 +384,5 @@ proptest! {
     #[test]
     fn garbage_is_refused(bytes in prop::collection::vec(any::<u8>(), 0..4096)) {
         prop_assert!(verify(bytes.as_slice()).is_err());
-    }
-
-    /// A valid archive from which any byte range has been removed is rejected.
-    #[test]
-    fn missing_byte_range_is_detected(from in 0.0..1.0_f64, length in 1_usize..5000) {
-        let bytes = Parts::new().segment(ID).clocks().wal().state().config().bytes();
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
-        let from = (from * bytes.len() as f64) as usize;
-        let to = (from + length).min(bytes.len());
-        let without = [&bytes[..from], &bytes[to..]].concat();
-        prop_assert!(verify(without.as_slice()).is_err(), "{from}..{to}");
     }
 }
