@@ -394,7 +394,10 @@ impl LeaderJob for Controller {
 
     fn end(&mut self) {
         self.shared_status.send_modify(|shared_status| {
-            shared_status.status.controller = ControllerStatus::default();
+            shared_status.status.controller = ControllerStatus {
+                plan: shown_plan::of_former_leader(),
+                ..ControllerStatus::default()
+            };
             shared_status.status.details.unready = None;
             shared_status.status.comparison.lacks.clear();
         });

@@ -9,6 +9,11 @@ use serde_json::{Value, json};
 use crate::config::RepairMode;
 use crate::runtime::status::Status;
 
+/// The plan output after this task's term as leader. Released versions return this object in `/v1/status`, not `null`.
+pub(crate) fn of_former_leader() -> Value {
+    json!({ "steward": false, "why": "this task is no longer the Raft leader" })
+}
+
 /// The plan output of a follower, which names the leader. `None` unless another peer is known to be the leader.
 pub(crate) fn of_follower(status: &Status) -> Option<Value> {
     let leader = status.seen.raft.as_ref()?.leader?;
@@ -86,4 +91,27 @@ pub(crate) fn gist(plan: &RepairPlan) -> String {
         "Repair plan: {next}; {} peers alive, {} dead; {} of {} shards complete",
         report.alive, report.dead, report.complete, report.shards
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use planner::repair::settings::ControllerSettings;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::api::control_port::tests::{qdrant, shared_status};
+    use crate::repair::Controller;
+    use crate::runtime::leader::LeaderJob;
+
+    #[tokio::test]
+    async fn the_status_of_a_former_leader_says_why_it_has_no_plan() {
+        let (sender, shared) = watch::channel(shared_status());
+        let plan = || serde_json::to_value(&shared.borrow().status).unwrap()["plan"].clone();
+        assert_eq!(plan(), Value::Null);
+        let (client, settings) = (qdrant().await.0, ControllerSettings::default());
+        let leadership = watch::channel(None).1;
+        Controller::new(client, settings, RepairMode::Act, sender, leadership).end();
+        assert_eq!(plan()["steward"], json!(false));
+        assert!(plan()["why"].is_string());
+    }
 }
