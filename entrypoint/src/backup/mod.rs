@@ -16,6 +16,7 @@
 //! | [`final_backup`] | the final backup before the whole cluster stops |
 //! | [`restore`] | on the leader: disaster recovery and manual restores |
 //! | [`restore_request`] | restore requests, stored in Qdrant's cluster metadata |
+//! | `foreign_data` | finds data that disaster recovery did not create |
 //! | [`request`] | backup requests, stored in Qdrant's cluster metadata |
 //! | `announced_wait` | rate-limits log messages about waiting |
 //! | [`run`] | runs one backup from plan to manifest, for the scheduler and the final backup |
@@ -59,6 +60,7 @@ mod announced_wait;
 mod cluster_settings;
 mod cluster_view;
 mod describe_collection;
+mod foreign_data;
 mod idle;
 mod increment;
 mod left_out;

@@ -32,9 +32,9 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::on_record::{accepted, is_running, reading, unfinished, would_start_empty};
+pub(super) use self::on_record::{accepted, is_running, reading, unfinished};
 use super::catalog::BackupCatalog;
-use super::{BackupStore, RestoreSources, now};
+use super::{BackupStore, RestoreSources, foreign_data, now};
 use crate::config::{Config, RepairMode};
 use crate::log::chain;
 use crate::qdrant::metadata::{self, MetadataError};
@@ -118,7 +118,7 @@ pub enum RequestError {
     /// Required state is temporarily unreadable.
     #[error("{0}")]
     Unread(String),
-    /// Qdrant did not list its collections or aliases.
+    /// Qdrant did not list its collections or aliases, or did not count points.
     #[error("cannot query Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// A record could not be read or written.
@@ -354,10 +354,11 @@ impl RestoreRequests {
             let pending = begun.filter(|(_, at)| *at == records::CollectionProgress::Pending);
             kept = pending.map(|(name, _)| name).collect();
         }
+        // If backups are unreadable, the store may be lost. Record the request: the leader checks it again.
         if decision::effect_of(&record, &decision) == decision::DecisionEffect::Accept
             && let Ok(catalog) = &catalog
             && let Err(why) = decision::may_start_empty(&record, catalog.seen())
-            && would_start_empty(&self.qdrant, &record).await?
+            && foreign_data::find(&self.qdrant, &record).await?.is_none()
         {
             return conflict(why);
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::backup::restore::decision::{
-    DecidedRestore, DecisionEffect, RestoreDecision, accept, effect_of, has_restored, instead,
-    may_start_empty,
+    DecidedRestore, DecisionEffect, RestoreDecision, accept, effect_of, has_chosen_or_restored,
+    instead, may_start_empty,
 };
 use planner::backup::restore::everything::{
     RestoreStep, begun, cleared, collection_failed, done, empty, failed, finished,
@@ -194,8 +194,11 @@ fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
 }
 
 #[test]
-fn only_a_finished_collection_counts_as_restored() {
-    assert!(!has_restored(&empty(generation(2))));
-    assert!(!has_restored(&record()));
-    assert!(has_restored(&done(&record(), &name("notes"), "n")));
+fn without_a_chosen_backup_only_a_finished_collection_allows_the_loss() {
+    assert!(!has_chosen_or_restored(&empty(generation(2))));
+    assert!(has_chosen_or_restored(&record()));
+    let backups = [seen(OLDER, &["notes"])];
+    assert!(may_start_empty(&instead(&record()), &backups).is_err());
+    let restored = instead(&done(&record(), &name("notes"), "n"));
+    assert_eq!(may_start_empty(&restored, &backups), Ok(()));
 }

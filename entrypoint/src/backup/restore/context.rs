@@ -50,6 +50,8 @@ pub(super) struct RestoreContext {
     pub(super) prober: Prober,
     /// The uuids of half-restored collections that must not be resumed.
     pub(super) unusable: Arc<Mutex<BTreeSet<String>>>,
+    /// A message that precedes every activity, so that a client that polls the status cannot miss it.
+    pub(super) notice: Arc<Mutex<Option<String>>>,
 }
 
 /// Identifies this cluster and its current generation.
@@ -298,11 +300,19 @@ impl RestoreContext {
             .send_modify(|shared_status| shared_status.status.restore.progress = Some((done, all)));
     }
 
+    pub(super) fn set_notice(&self, notice: Option<String>) {
+        *self.notice.lock().unwrap_or_else(PoisonError::into_inner) = notice;
+    }
+
     /// Publishes the current activity in the task's status.
     pub(super) fn show(&self, what: &str) {
+        let what = match &*self.notice.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(notice) => format!("{notice}; {what}"),
+            None => what.to_owned(),
+        };
         self.shared_status.send_if_modified(|shared_status| {
             let changed = shared_status.status.restore.activity != what;
-            what.clone_into(&mut shared_status.status.restore.activity);
+            shared_status.status.restore.activity = what;
             changed
         });
     }

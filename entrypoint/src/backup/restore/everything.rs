@@ -22,7 +22,7 @@ use planner::records::{
 use planner::repair::cluster_view::ClusterView;
 
 use super::super::catalog::BackupCatalog;
-use super::super::restore_request::would_start_empty;
+use super::super::foreign_data;
 use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::batch::{Outcome, Source};
@@ -106,12 +106,13 @@ impl RestoreRecord for RestoreProgress {
 }
 
 impl Restore<'_, RestoreProgress> {
-    /// Applies a pending operator decision, and returns whether there was one.
+    /// Applies a pending operator decision, and returns whether one was applied.
     async fn apply_decision(&self) -> StepResult<bool> {
         let decision = metadata::RESTORE_DECISION.read(&self.context.client).await;
         let Some(decision) = decision.map_err(|error| transient(&error))? else {
             return Ok(false);
         };
+        self.context.set_notice(None);
         match decision::effect_of(&self.record, &decision) {
             DecisionEffect::Nothing => Ok(false),
             DecisionEffect::Refused(why) => {
@@ -120,43 +121,9 @@ impl Restore<'_, RestoreProgress> {
                     "cannot apply the restore request from {by}: {why}"
                 )))
             }
-            DecisionEffect::Accept => {
-                self.refuse_needless_loss(&decision.by).await?;
-                let accepted = decision::accept(&self.record, &decision.by);
-                self.write(&accepted).await?;
-                tracing::warn!(
-                    event = events::RESTORE_ACCEPTED,
-                    "Loss of the unrestored collections accepted by {}",
-                    decision.by
-                );
-                Ok(true)
-            }
+            DecisionEffect::Accept => self.accept_loss(&decision).await,
             DecisionEffect::Use(backup) => self.use_backup(&decision, backup).await.map(|()| true),
         }
-    }
-
-    /// Checks again that accepting the loss abandons no intact backup. The store may have changed since the request, and
-    /// a task of an earlier release records the request without this check.
-    async fn refuse_needless_loss(&self, by: &str) -> StepResult<()> {
-        let context = self.context;
-        let running = context.oldest_qdrant();
-        let catalog = BackupCatalog::read(&context.backup_store, &self.scope.store, &running).await;
-        // The store may be permanently lost, which is the main reason to accept the loss.
-        let backups = catalog.as_ref().map_or(&[][..], BackupCatalog::seen);
-        let Err(why) = decision::may_start_empty(&self.record, backups) else {
-            return Ok(());
-        };
-        let empty = would_start_empty(&context.client, &self.record).await;
-        if !empty.map_err(|error| transient(&error))? {
-            return Ok(());
-        }
-        // Delete the request, or it would take effect as soon as one listing of the store fails.
-        self.ensure_current().await?;
-        let deleted = metadata::RESTORE_DECISION.delete(&context.client).await;
-        deleted.map_err(|error| transient(&error))?;
-        Err(StepError::Transient(format!(
-            "discarded the restore request from {by}: {why}"
-        )))
     }
 
     /// Switches to the backup that an operator chose, overriding the automatic choice.
@@ -336,16 +303,13 @@ impl Restore<'_, RestoreProgress> {
         if !self.record.collections.is_empty() || !self.record.given_up.is_empty() {
             return Ok(());
         }
-        let names = self.context.client.collections().await;
-        for name in names.map_err(|error| transient(&error))? {
-            let points = self.context.client.count(&name, true, None).await;
-            if !matches!(points, Ok(0)) {
-                return Err(StepError::Transient(format!(
-                    "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
-                )));
-            }
+        let data = foreign_data::find(&self.context.client, &self.record).await;
+        match data.map_err(|error| transient(&error))? {
+            Some(name) => Err(StepError::Transient(format!(
+                "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
+            ))),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     async fn begin(

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`everything`] | the steps of disaster recovery |
+//! | [`accept_loss`] | applies or discards `--accept-loss` |
 //! | [`job`] | the steps of a manual restore |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`fill`], [`compare`] | creates one collection, loads its replicas and compares them |
@@ -17,6 +18,7 @@
 //! | [`lapse`] | retries transient errors for a grace period |
 //! | [`outcome`] | the errors of a step |
 
+mod accept_loss;
 mod aliases_and_quotas;
 mod batch;
 mod coalesce;
@@ -104,6 +106,7 @@ impl Restorer {
                 key: config.qdrant.api_key.clone(),
                 prober,
                 unusable: Default::default(),
+                notice: Default::default(),
             },
             mode: config.repair_mode,
             wait_log: AnnouncedWait::default(),
@@ -171,6 +174,7 @@ impl Restorer {
     /// Clears the restore's activity text and alarm from the task's status.
     fn clear_status(&mut self) {
         self.wait_log.clear();
+        self.context.set_notice(None);
         self.context.show("");
         self.alarm(None);
     }

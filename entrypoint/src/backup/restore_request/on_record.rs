@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use planner::backup::create::plan::CollectionDescriptions;
-use planner::backup::restore::{decision, deleted_collections, other_store};
+use planner::backup::restore::{deleted_collections, other_store};
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::CollectionDescription;
 use planner::records::backup::ids::BackupId;
-use planner::records::{MARK, RestoreJob, RestoreProgress};
+use planner::records::{MARK, RestoreJob};
 use qdrant_api::Client;
 
 use crate::qdrant::metadata::{self, MetadataError};
@@ -47,26 +47,6 @@ pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupI
 pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.is_some_and(|job| !job.is_over()))
-}
-
-/// Whether accepting the loss would leave no data: disaster recovery has restored nothing, and no collection that it did
-/// not create has points. A collection that cannot be counted may have some.
-pub(in crate::backup) async fn would_start_empty(
-    client: &Client,
-    record: &RestoreProgress,
-) -> Result<bool, qdrant_api::Error> {
-    if decision::has_restored(record) {
-        return Ok(false);
-    }
-    for name in client.collections().await? {
-        let name = CollectionName(name);
-        if !record.collections.contains_key(&name)
-            && !matches!(client.count(&name.0, true, None).await, Ok(0))
-        {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 /// The collections that count as deleted in this generation although none of its backups lists them; see

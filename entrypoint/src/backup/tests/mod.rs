@@ -1,8 +1,9 @@
 //! Tests the backup store on a real directory, through a store wrapper that injects faults. The modules cover single
 //! records ([`records`]), whole backups ([`backups`]), pins ([`pinning`]), deletion ([`pruning`]), shard files
 //! ([`files`]), serving them ([`lend`]), checking them ([`check`], [`verifying`]), catalog freshness ([`looking`]), the
-//! restic repository ([`repository`], [`increments`]) and S3 ([`s3`]).
+//! restic repository ([`repository`], [`increments`]), S3 ([`s3`]) and `--accept-loss` ([`accepting_loss`]).
 
+mod accepting_loss;
 mod backups;
 mod check;
 mod files;

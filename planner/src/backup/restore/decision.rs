@@ -88,14 +88,15 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
     }
 }
 
-/// Whether any collection is restored, so that accepting the loss leaves something to serve.
-pub fn has_restored(record: &RestoreProgress) -> bool {
+/// Whether a backup is chosen or a collection is restored. The loss can then always be accepted, so that a restore that
+/// cannot finish has a way out.
+pub fn has_chosen_or_restored(record: &RestoreProgress) -> bool {
     let mut all = record.collections.values();
-    all.any(|at| matches!(at, CollectionProgress::Done { .. }))
+    record.backup.is_some() || all.any(|at| matches!(at, CollectionProgress::Done { .. }))
 }
 
-/// Checks that accepting the loss may start an empty cluster. It may not while no backup is chosen and one is intact.
-/// Once a backup is chosen, the operator can always give it up, so that a restore that cannot finish has a way out.
+/// Checks that the loss may be accepted in a cluster that has no data of its own. It may not while a backup is intact,
+/// unless [`has_chosen_or_restored`].
 ///
 /// # Errors
 /// The message names the command that restores the newest intact backup.
@@ -104,7 +105,7 @@ pub fn may_start_empty(record: &RestoreProgress, backups: &[KnownBackup]) -> Res
         !backup.tombstoned && !record.given_up.contains(&backup.id) && has_intact(record, backup)
     });
     match intact.map(|backup| backup.id).max() {
-        Some(id) if record.backup.is_none() => Err(format!(
+        Some(id) if !has_chosen_or_restored(record) => Err(format!(
             "--accept-loss would start an empty cluster, but backup {id} has intact collections: run `entrypoint \
              restore --backup {id}`"
         )

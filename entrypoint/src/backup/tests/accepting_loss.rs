@@ -1,0 +1,338 @@
+//! Tests `--accept-loss` during disaster recovery, on the task that receives the request and on the leader.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use planner::backup::restore::decision::{DECISION_KEY, DecidedRestore, RestoreDecision};
+use planner::backup::restore::everything;
+use planner::observed::Observed;
+use planner::records::backup::BackupManifest;
+use planner::records::{FORMAT, RESTORE_KEY, RestoreProgress};
+use planner::repair::cluster_view::Peer;
+use planner::repair::liveness::Liveness;
+use qdrant_api::Client;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::sample::{self, SET, backup};
+use super::{Bench, LONG, bench};
+use crate::api::control_port::tests::{config, shared_status};
+use crate::backup::RestoreSources;
+use crate::backup::restore::Restorer;
+use crate::backup::restore_request::{Ask, LocalView, RequestError, RestoreRequests, Taken};
+use crate::log::chain;
+use crate::platform::discovery::{Ports, Prober};
+use crate::runtime::leader::{LeaderContext, LeaderJob};
+use crate::runtime::status::SharedStatus;
+use crate::store::testing::{Fault, Gate};
+use crate::store::{Created, Op};
+
+/// The point count of each collection; `None` if counting fails.
+type Counts = &'static [(&'static str, Option<u64>)];
+type Keys = Arc<Mutex<BTreeMap<String, Value>>>;
+
+const EMPTY: Counts = &[("notes", Some(0))];
+const UNCOUNTED: Counts = &[("notes", None)];
+const HAS_DATA: Counts = &[("broken", None), ("notes", Some(1))];
+
+fn result(value: Value) -> Json<Value> {
+    Json(json!({"result": value, "status": "ok", "time": 0.0}))
+}
+
+/// A mock Qdrant that is the Raft leader.
+async fn qdrant(counts: Counts, keys: Keys) -> Client {
+    let cluster = || async {
+        result(json!({
+            "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
+            "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
+            "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
+            "message_send_failures": {},
+        }))
+    };
+    let list = move || async move {
+        let names = counts.iter().map(|(name, _)| json!({"name": name}));
+        let names: Vec<Value> = names.collect();
+        result(json!({"collections": names}))
+    };
+    let count = move |Path(name): Path<String>, _: Json<Value>| async move {
+        let points = counts.iter().find(|it| it.0 == name).and_then(|it| it.1);
+        let points = points.map(|points| result(json!({"count": points})));
+        points.ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+    };
+    let read = |State(keys): State<Keys>, Path(key): Path<String>| async move {
+        let value = keys.lock().unwrap().get(&key).cloned();
+        result(value.unwrap_or_default())
+    };
+    let write = |State(keys): State<Keys>, Path(key): Path<String>, Json(value): Json<Value>| async move {
+        keys.lock().unwrap().insert(key, value);
+        result(json!(true))
+    };
+    let delete = |State(keys): State<Keys>, Path(key): Path<String>| async move {
+        keys.lock().unwrap().remove(&key);
+        result(json!(true))
+    };
+    let key = get(read).put(write).delete(delete);
+    let router = Router::new()
+        .route("/cluster", get(cluster))
+        .route("/cluster/metadata/keys/{key}", key)
+        .route("/collections", get(list))
+        .route("/collections/{name}/points/count", post(count))
+        .with_state(keys);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let base = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    Client::new(base, None, LONG).unwrap()
+}
+
+/// The leader of a cluster that has not finished forming, so the automatic choice of a backup waits.
+fn leader() -> LeaderContext {
+    LeaderContext {
+        local_peer: Peer {
+            liveness: Liveness::Alive,
+            zone: None,
+            voter: true,
+            uri: String::new(),
+            leaving: false,
+            disk: None,
+            task: None,
+            details: Default::default(),
+        },
+        peers: BTreeMap::new(),
+        waiting_tasks: BTreeMap::new(),
+        wanted_revision: None,
+        deployment: None,
+        wanted_tasks: 3,
+        from_ecs: false,
+        at_capacity: false,
+        restoring: true,
+        at: Instant::now(),
+        fresh_for: LONG,
+    }
+}
+
+fn intact() -> BackupManifest {
+    let mut manifest = sample::manifest();
+    let entry = &mut manifest.collections[0];
+    (entry.complete, entry.missing) = (true, Vec::new());
+    entry.description.as_mut().unwrap().shards = 1;
+    manifest
+}
+
+fn waiting() -> RestoreProgress {
+    everything::empty(intact().source.generation)
+}
+
+fn decision(what: DecidedRestore) -> RestoreDecision {
+    RestoreDecision {
+        format: FORMAT,
+        generation: waiting().generation,
+        by: "operator".to_owned(),
+        at: sample::now(),
+        what,
+        lost: Default::default(),
+    }
+}
+
+/// A disaster recovery that has not chosen a backup yet. The store has one intact backup.
+struct Recovery {
+    bench: Bench,
+    keys: Keys,
+    requests: RestoreRequests,
+    status: watch::Receiver<SharedStatus>,
+}
+
+impl Recovery {
+    async fn new(counts: Counts) -> (Self, Restorer) {
+        let (bench, keys, config) = (bench(LONG), Keys::default(), config(&[]));
+        let created = bench.backup_store.create(&intact()).await;
+        assert_eq!(created.unwrap(), Created::Ours);
+        let client = qdrant(counts, keys.clone()).await;
+        let sources = RestoreSources::new(&config, bench.backup_store.clone());
+        let requests = RestoreRequests::new(&config, client.clone(), sources.clone());
+        let mut shared = shared_status();
+        shared.status.store_id = Some("store".into());
+        shared.status.generation = Some(waiting().generation);
+        let (sender, status) = watch::channel(shared);
+        // These tests call no other task.
+        let (control, http, p2p) = (1, 1, 1);
+        let prober = Prober::new(Ports { control, http, p2p }, None, LONG, None).unwrap();
+        let leadership = watch::channel(Some(leader())).1;
+        let restorer = Restorer::new(&config, client, prober, sources, sender, leadership);
+        let recovery = Self {
+            bench,
+            keys,
+            requests,
+            status,
+        };
+        recovery.put(RESTORE_KEY, &waiting());
+        (recovery, restorer)
+    }
+
+    /// A recovery with a stored `--accept-loss` that no task has checked, as an earlier release leaves it.
+    async fn requested(counts: Counts) -> (Self, Restorer) {
+        let (recovery, restorer) = Self::new(counts).await;
+        recovery.put(DECISION_KEY, &decision(DecidedRestore::AcceptLoss));
+        (recovery, restorer)
+    }
+
+    fn put(&self, key: &str, record: &impl Serialize) {
+        let value = serde_json::to_value(record).unwrap();
+        self.keys.lock().unwrap().insert(key.to_owned(), value);
+    }
+
+    async fn request(&self) -> Result<Taken, RequestError> {
+        let ask = Ask {
+            owner: "operator".to_owned(),
+            accept_loss: true,
+            ..Ask::default()
+        };
+        let here = LocalView {
+            store: Some("store".into()),
+            oldest_qdrant: Observed::Known("1.19.0".to_owned()),
+            outdated_member: None,
+        };
+        self.requests.take(ask, here).await
+    }
+
+    fn stored_request(&self) -> Option<DecidedRestore> {
+        let value = self.keys.lock().unwrap().get(DECISION_KEY).cloned()?;
+        let stored: RestoreDecision = serde_json::from_value(value).unwrap();
+        Some(stored.what)
+    }
+
+    fn is_accepted(&self) -> bool {
+        self.keys.lock().unwrap()[RESTORE_KEY]["accepted"] == "operator"
+    }
+
+    fn activity(&self) -> String {
+        self.status.borrow().status.restore.activity.clone()
+    }
+
+    async fn until_a_read_is_retried(&self) {
+        let mut status = self.status.clone();
+        let retried = status.wait_for(|it| it.status.restore.activity.contains("cannot be read"));
+        drop(tokio::time::timeout(LONG, retried).await.unwrap().unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_request_is_not_stored_if_the_cluster_is_empty_or_may_be() {
+    for (counts, code, expected) in [
+        (EMPTY, StatusCode::CONFLICT, SET),
+        (UNCOUNTED, StatusCode::SERVICE_UNAVAILABLE, "notes"),
+    ] {
+        let (recovery, _) = Recovery::new(counts).await;
+        let error = recovery.request().await.unwrap_err();
+        assert_eq!(error.code(), code, "{error}");
+        assert!(chain(&error).contains(expected), "{error:?}");
+        assert_eq!(recovery.stored_request(), None);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_with_data_may_keep_it() {
+    let (recovery, mut restorer) = Recovery::new(HAS_DATA).await;
+    recovery.request().await.unwrap();
+    restorer.step().await;
+    assert!(recovery.is_accepted(), "{}", recovery.activity());
+}
+
+#[tokio::test]
+async fn a_failed_count_leaves_the_request_pending() {
+    let (recovery, mut restorer) = Recovery::requested(UNCOUNTED).await;
+    restorer.step().await;
+    assert!(!recovery.is_accepted());
+    assert_eq!(recovery.stored_request(), Some(DecidedRestore::AcceptLoss));
+    let activity = recovery.activity();
+    assert!(activity.contains("notes/points/count"), "{activity}");
+}
+
+#[tokio::test]
+async fn one_failed_listing_or_read_does_not_hide_an_intact_backup() {
+    for op in [Op::List, Op::Read] {
+        let (recovery, mut restorer) = Recovery::new(EMPTY).await;
+        recovery.bench.store.inject(op, Fault::ErrorBefore);
+        recovery.request().await.unwrap();
+        recovery.bench.store.inject(op, Fault::ErrorBefore);
+        restorer.step().await;
+        assert!(!recovery.is_accepted(), "{op:?}");
+        assert_eq!(recovery.stored_request(), None, "{op:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_status_reports_a_discarded_request_until_the_next_one() {
+    let (recovery, mut restorer) = Recovery::requested(EMPTY).await;
+    let command = format!("`entrypoint restore --backup {SET}`");
+    for _ in 0..2 {
+        restorer.step().await;
+        let activity = recovery.activity();
+        assert!(activity.contains("is discarded"), "{activity}");
+        assert!(activity.contains(&command), "{activity}");
+    }
+    let missing = DecidedRestore::Use(backup("20260228T090000Z"));
+    recovery.put(DECISION_KEY, &decision(missing));
+    restorer.step().await;
+    let activity = recovery.activity();
+    assert!(activity.contains("was not found"), "{activity}");
+    assert!(!activity.contains("is discarded"), "{activity}");
+}
+
+#[tokio::test]
+async fn a_request_that_arrives_during_the_check_is_kept() {
+    // Without the new request, the first case ends in a deletion and the second in an accepted loss.
+    for counts in [EMPTY, HAS_DATA] {
+        let (recovery, mut restorer) = Recovery::requested(counts).await;
+        let (gate, chosen) = (Gate::default(), DecidedRestore::Use(backup(SET)));
+        let hang = Fault::Hang(gate.clone());
+        recovery.bench.store.inject(Op::List, hang);
+        let replace = async {
+            let arrival = gate.clone();
+            let arrived = tokio::task::spawn_blocking(move || arrival.wait_for_arrival());
+            arrived.await.unwrap();
+            recovery.put(DECISION_KEY, &decision(chosen));
+            gate.open();
+        };
+        tokio::join!(restorer.step(), replace);
+        assert!(!recovery.is_accepted());
+        assert_eq!(recovery.stored_request(), Some(chosen));
+    }
+}
+
+#[tokio::test]
+async fn the_loss_of_the_store_is_accepted_after_the_timeout() {
+    let (recovery, mut restorer) = Recovery::new(EMPTY).await;
+    // A file in place of the directory makes every listing fail.
+    let sets = recovery.bench.dir.path().join("sets");
+    fs::remove_dir_all(&sets).unwrap();
+    fs::write(&sets, "").unwrap();
+    recovery.request().await.unwrap();
+    let skip_a_minute = async {
+        recovery.until_a_read_is_retried().await;
+        assert!(!recovery.is_accepted());
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        tokio::time::resume();
+    };
+    tokio::join!(restorer.step(), skip_a_minute);
+    assert!(recovery.is_accepted(), "{}", recovery.activity());
+}
+
+#[tokio::test]
+async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
+    let (recovery, mut restorer) = Recovery::new(UNCOUNTED).await;
+    recovery.put(RESTORE_KEY, &everything::begun(&waiting(), &intact()));
+    recovery.request().await.unwrap();
+    recovery.bench.store.inject(Op::List, Fault::ErrorBefore);
+    restorer.step().await;
+    assert!(recovery.is_accepted(), "{}", recovery.activity());
+    let listed = recovery.bench.backup_store.backups().await;
+    assert!(listed.is_err(), "the step has listed the backups");
+}
