@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use entrypoint::store::sha256;
 use planner::records::backup::layout;
 use planner::records::backup::missing::{Missing, MissingReason};
-use planner::records::backup::{PartOutcome, PartRecord};
+use planner::records::backup::{CollectionEntry, PartOutcome, PartRecord};
 
 use super::backups::Backup;
 
@@ -24,57 +24,47 @@ pub(crate) enum Damage {
 }
 
 impl Backup {
+    /// Rewrites the manifest with `edit` applied to the entry of this collection.
+    fn edit_manifest(
+        &self,
+        collection: &str,
+        edit: impl FnOnce(&mut CollectionEntry) -> Result<()>,
+    ) -> Result<()> {
+        let mut manifest = self
+            .manifest
+            .clone()
+            .context("the backup has no manifest")?;
+        let mut entries = manifest.collections.iter_mut();
+        let entry = entries.find(|it| it.name.0 == collection);
+        edit(entry.context("the backup does not contain the collection")?)?;
+        let text = serde_json::to_vec(&manifest)?;
+        fs::write(self.folder.join(layout::MANIFEST), text).context("write a manifest")
+    }
+
     /// Rewrites the manifest to report one shard of this collection as missing.
     ///
     /// # Errors
     /// When the backup has no file of this collection, or the manifest cannot be written.
     pub(crate) fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
-        let mut manifest = self
-            .manifest
-            .clone()
-            .context("the backup has no manifest")?;
-        let there = manifest
-            .collections
-            .iter_mut()
-            .find(|it| it.name.0 == collection);
-        let there = there.context("the backup does not contain the collection")?;
-        there.complete = false;
-        let shard = Some(
-            there
-                .files
-                .pop()
-                .context("the collection has no files")?
-                .shard,
-        );
-        there.missing.push(Missing {
-            shard,
-            why: MissingReason::NoSource,
-        });
-        fs::write(
-            self.folder.join(layout::MANIFEST),
-            serde_json::to_vec(&manifest)?,
-        )
-        .context("write a manifest")
+        self.edit_manifest(collection, |entry| {
+            let file = entry.files.pop().context("the collection has no files")?;
+            entry.complete = false;
+            entry.missing.push(Missing {
+                shard: Some(file.shard),
+                why: MissingReason::NoSource,
+            });
+            Ok(())
+        })
     }
 
     /// Gives a collection in the manifest zero shards, so that Qdrant refuses to create it.
     pub(crate) fn invalidate_config(&self, collection: &str) -> Result<()> {
-        let mut manifest = self
-            .manifest
-            .clone()
-            .context("the backup has no manifest")?;
-        let shards = manifest
-            .collections
-            .iter_mut()
-            .find(|it| it.name.0 == collection)
-            .and_then(|it| it.description.as_mut())
-            .and_then(|it| it.config.pointer_mut("/params/shard_number"));
-        *shards.context("the backup has no configuration for the collection")? = 0.into();
-        fs::write(
-            self.folder.join(layout::MANIFEST),
-            serde_json::to_vec(&manifest)?,
-        )
-        .context("write a manifest")
+        self.edit_manifest(collection, |entry| {
+            let description = entry.description.as_mut();
+            let shards = description.and_then(|it| it.config.pointer_mut("/params/shard_number"));
+            *shards.context("the backup has no configuration for the collection")? = 0.into();
+            Ok(())
+        })
     }
 
     /// Damages the backup's first file.
@@ -112,13 +102,12 @@ impl Backup {
             return Ok(());
         }
         let (size, sum) = (bytes.len() as u64, Some(sha256(&bytes)));
-        let mut manifest = manifest.clone();
-        let file = manifest.collections.first_mut();
-        let file = file.and_then(|there| there.files.first_mut());
-        let file = file.context("the collection has no files")?;
-        (file.bytes, file.sha256) = (size, sum);
-        let text = serde_json::to_vec(&manifest).context("write a manifest")?;
-        fs::write(self.folder.join(layout::MANIFEST), text).context("write a manifest")?;
+        self.edit_manifest(&there.name.0, |entry| {
+            let file = entry.files.first_mut();
+            let file = file.context("the collection has no files")?;
+            (file.bytes, file.sha256) = (size, sum);
+            Ok(())
+        })?;
         let part = layout::part(there.index, first.shard, first.peer);
         let part = self.folder.join(part);
         let text = fs::read(&part).context("read a part")?;
