@@ -16,6 +16,28 @@ impl<T: Send + 'static> InFlight<T> {
         Self(VecDeque::new())
     }
 
+    /// Runs `calls` with at most `limit` in flight, and yields their results in order. Calls start only while the
+    /// iterator is advanced. An item is an error if a thread cannot be started.
+    pub(crate) fn bounded<F>(
+        limit: usize,
+        mut calls: impl Iterator<Item = F>,
+    ) -> impl Iterator<Item = Result<T, Error>>
+    where
+        F: FnOnce() -> T + Send + 'static,
+    {
+        let mut running = Self::new();
+        std::iter::from_fn(move || {
+            while running.len() < limit
+                && let Some(call) = calls.next()
+            {
+                if let Err(error) = running.start(call) {
+                    return Some(Err(error));
+                }
+            }
+            running.wait().map(Ok)
+        })
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -44,5 +66,24 @@ impl<T> Drop for InFlight<T> {
     fn drop(&mut self) {
         // The queue's owner has failed or was canceled, so these results are not needed.
         self.0.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn bounded_calls_fill_the_limit_and_return_in_order() {
+        let started = Cell::new(0_usize);
+        let calls = (0..5_usize).map(|n| {
+            started.set(n + 1);
+            move || n
+        });
+        let results = InFlight::bounded(3, calls).map(|n| (n.unwrap(), started.get()));
+        let results: Vec<_> = results.collect();
+        assert_eq!(results, [(0, 3), (1, 4), (2, 5), (3, 5), (4, 5)]);
     }
 }

@@ -70,23 +70,21 @@ impl Repository {
         for &(pack @ Id([folder, ..]), end) in ends {
             folders.entry(folder).or_default().push((pack, end));
         }
-        let (mut listings, mut all) = (InFlight::new(), Vec::new());
-        loop {
-            while listings.len() < LISTINGS
-                && let Some((folder, ends)) = folders.pop_first()
-            {
-                let files = Arc::clone(&self.files);
-                listings.start(move || {
-                    let listed = files.list_pack_folder(folder);
-                    listed.map(|listed| Some(suspects(ends, listed?)))
-                })?;
+        let listings = folders.into_iter().map(|(folder, ends)| {
+            let files = Arc::clone(&self.files);
+            move || {
+                let listed = files.list_pack_folder(folder);
+                listed.map(|listed| Some(suspects(ends, listed?)))
             }
-            match listings.wait().transpose()? {
-                Some(Some(suspects)) => all.extend(suspects),
-                Some(None) => return Ok(None),
-                None => return Ok(Some(all)),
+        });
+        let mut all = Vec::new();
+        for listing in InFlight::bounded(LISTINGS, listings) {
+            match listing?? {
+                Some(suspects) => all.extend(suspects),
+                None => return Ok(None),
             }
         }
+        Ok(Some(all))
     }
 
     pub(crate) fn rewrite(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<String, Error> {
@@ -115,27 +113,22 @@ impl Repository {
         mut each: impl FnMut(Packed),
     ) -> Result<(), Error> {
         let stored = self.files.list(Kind::Pack)?;
-        let mut unlisted = stored.into_iter().filter(|(id, _)| !listed.contains(id));
-        let mut reads: InFlight<Result<Packed, Error>> = InFlight::new();
-        loop {
-            while reads.len() < HEADER_READS
-                && let Some((id, size)) = unlisted.next()
-            {
-                let (key, files) = (self.key.clone(), Arc::clone(&self.files));
-                reads.start(move || {
-                    let blobs = read_contents(&key, files.as_ref(), id, size)?;
-                    Ok(Packed {
-                        id,
-                        blobs: blobs.unwrap_or_default(),
-                        time: None,
-                    })
-                })?;
+        let unlisted = stored.into_iter().filter(|(id, _)| !listed.contains(id));
+        let reads = unlisted.map(|(id, size)| {
+            let (key, files) = (self.key.clone(), Arc::clone(&self.files));
+            move || -> Result<Packed, Error> {
+                let blobs = read_contents(&key, files.as_ref(), id, size)?;
+                Ok(Packed {
+                    id,
+                    blobs: blobs.unwrap_or_default(),
+                    time: None,
+                })
             }
-            match reads.wait() {
-                Some(pack) => each(pack?),
-                None => return Ok(()),
-            }
+        });
+        for pack in InFlight::bounded(HEADER_READS, reads) {
+            each(pack??);
         }
+        Ok(())
     }
 }
 
