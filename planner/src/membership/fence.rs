@@ -13,15 +13,16 @@ pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
     decision.state(NodeState::HoldsData).alarm(alarm)
 }
 
-/// Stops Qdrant, and wipes the disk if it holds no collections. Otherwise keeps the data and raises an alarm.
+/// Stops Qdrant, and wipes the disk if it holds no collections. Otherwise keeps the data; the caller raises the alarm
+/// that names the cause.
 pub(crate) fn leave(seen: &Observation, reason: Reason) -> Decision {
     match seen.child {
         Child::Running(_) => {
             Decision::act(Phase::Fenced, Action::Kill, reason).state(NodeState::HoldsData)
         }
-        _ if seen.disk.collections => Decision::wait(Phase::Fenced, reason)
-            .state(NodeState::HoldsData)
-            .alarm(Alarm::RemovedWithData),
+        _ if seen.disk.collections => {
+            Decision::wait(Phase::Fenced, reason).state(NodeState::HoldsData)
+        }
         _ => Decision::act(
             Phase::Fenced,
             Action::Discard(DiscardReason::Dataless),

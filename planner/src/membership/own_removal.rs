@@ -35,7 +35,7 @@ pub(crate) fn stop_removed_peer(
     }
     let stopped = consensus_stopped(settings, memory, seen);
     match &memory.verdict {
-        Some(MustNotRun::Removed(why)) => Some(leave_cluster(settings, seen, label, why)),
+        Some(MustNotRun::Removed(why)) => Some(leave_after_removal(settings, seen, label, why)),
         Some(MustNotRun::Stopped(why)) => Some(leave_broken_consensus(settings, seen, label, why)),
         Some(MustNotRun::Broken(what)) => Some(fence(seen, Alarm::BrokenChain(what.clone()))),
         None => stopped,
@@ -59,7 +59,7 @@ pub(crate) fn stop_rejoining_peer(
     }
 }
 
-/// Stops a removed peer's Qdrant. Once the cluster no longer needs its data, the task starts over as an empty node.
+/// Stops this peer's Qdrant. Once the cluster no longer needs its data, the task starts over as an empty node.
 fn leave_cluster(
     settings: &Settings,
     seen: &Observation,
@@ -77,6 +77,20 @@ fn leave_cluster(
     }
 }
 
+/// Stops a peer whose removal is proven, and raises an alarm while it waits with its data.
+fn leave_after_removal(
+    settings: &Settings,
+    seen: &Observation,
+    label: &DataLabel,
+    why: &str,
+) -> Decision {
+    let decision = leave_cluster(settings, seen, label, why);
+    match decision.action {
+        Action::Wait => decision.alarm(Alarm::RemovedWithData),
+        _ => decision,
+    }
+}
+
 /// Stops a peer whose consensus has failed, and asks for permission to quarantine its data. It may still be a member,
 /// so only the controller can tell whether its shards have other replicas.
 fn leave_broken_consensus(
@@ -85,11 +99,7 @@ fn leave_broken_consensus(
     label: &DataLabel,
     why: &str,
 ) -> Decision {
-    let mut decision = leave_cluster(settings, seen, label, why);
-    // No removal is proven. The request for permission raises the alarm that names the cause.
-    decision
-        .alarms
-        .retain(|alarm| *alarm != Alarm::RemovedWithData);
+    let decision = leave_cluster(settings, seen, label, why);
     match decision.action {
         Action::Quarantine(_) => decision,
         _ if !seen.disk.collections => decision,
