@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use qdrant_api::{ApiKey, Client};
 use serde_json::{Value, json};
 
 use super::prelude::*;
@@ -154,14 +153,11 @@ async fn run(
     points.audit(world).await.map(drop)
 }
 
-/// Waits until the task's Qdrant has loaded each of its replicas and can read it. The replica states do not show that:
-/// Raft lists a replica as Active whether or not it is loaded.
+/// Waits until the task's Qdrant can read each of its replicas. The replica states do not show that: Raft lists a
+/// replica as Active whether or not it is loaded.
 async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
     let (direct, host) = (Direct::new()?, task.address.to_string());
-    let qdrant = qdrant_of(task)?;
     let reads = async || {
-        let unloaded = qdrant.inspect().await?.unloaded;
-        ensure!(unloaded.is_empty(), "not loaded: {unloaded:?}");
         let cluster = direct
             .get(&host, &format!("/collections/{COLLECTION}/cluster"))
             .await?;
@@ -189,10 +185,4 @@ async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
             Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
         }
     }
-}
-
-fn qdrant_of(task: &Task) -> Result<Client> {
-    let base = format!("http://{}:6333", task.address).parse()?;
-    let key = ApiKey::new(&task.api_key)?;
-    Ok(Client::new(base, Some(key), timing::WATCH)?)
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::clocks::Ticks;
 use super::protobuf::{Fields, bytes, number, varint};
 use super::remote::{PointId, ReadRequest, Select, UpsertRequest};
-use super::store;
+use super::{read_local, store};
 use crate::standin::error::ApiError;
 use crate::standin::node::Node;
 
@@ -48,11 +48,14 @@ pub(crate) async fn call(
         }
         ("qdrant.PointsInternal", "Get") => {
             let select = Select::Ids(ids(&request, 2).ok_or_else(invalid)?);
-            let found = node.shards.read(&ReadRequest {
-                collection,
-                shard_id,
-                select,
-            })?;
+            let found = read_local(
+                node,
+                &ReadRequest {
+                    collection,
+                    shard_id,
+                    select,
+                },
+            )?;
             let points = found
                 .points
                 .iter()
@@ -67,11 +70,14 @@ pub(crate) async fn call(
             let offset = request.nested(3).and_then(|id| decode_id(&id));
             let limit = request.number(4).unwrap_or(10);
             let limit = usize::try_from(limit).map_err(ApiError::service)?;
-            let found = node.shards.read(&ReadRequest {
-                collection,
-                shard_id,
-                select: Select::Range(offset, limit + 1),
-            })?;
+            let found = read_local(
+                node,
+                &ReadRequest {
+                    collection,
+                    shard_id,
+                    select: Select::Range(offset, limit + 1),
+                },
+            )?;
             let fields = found.points.iter().enumerate().map(|(nth, point)| {
                 Some(if nth < limit {
                     bytes(2, &encode_point(point)?)

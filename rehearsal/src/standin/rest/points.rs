@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Api, timed};
 use crate::standin::data::remote::{PointId, ReadRequest, Select};
 use crate::standin::data::store::{deletion, id_of};
-use crate::standin::data::{read, write};
+use crate::standin::data::{read, read_local, write};
 use crate::standin::error::ApiError;
 use crate::standin::keys::Selector;
 
@@ -145,7 +145,7 @@ pub(super) async fn count_local(
             shard_id,
             select: Select::Count,
         };
-        Ok(json!({"count": api.node.shards.read(&request)?.count}))
+        Ok(json!({"count": read_local(&api.node, &request)?.count}))
     })
     .await
 }
@@ -165,7 +165,7 @@ pub(super) async fn retrieve_local(
             shard_id,
             select: Select::Ids(ids.ids),
         };
-        let points = api.node.shards.read(&request)?.points;
+        let points = read_local(&api.node, &request)?.points;
         let show = |point| shown(point, ids.with_payload.unwrap_or(true), ids.with_vector);
         Ok(points.into_iter().map(show).collect::<Vec<_>>())
     })
@@ -220,7 +220,7 @@ pub(super) async fn scroll_local(
             shard_id,
             select: Select::Range(scroll.offset, limit + 1),
         };
-        let mut found = api.node.shards.read(&request)?.points;
+        let mut found = read_local(&api.node, &request)?.points;
         found
             .iter_mut()
             .for_each(|point| read::mark(point, key.as_ref()));
