@@ -100,6 +100,8 @@ class _Fixed:
             case "Fn::If", [condition, *branches]:
                 decided, (yes, no) = self.condition(condition), map(self.value, branches)
                 return (yes if decided else no) if isinstance(decided, bool) else {name: [condition, yes, no]}
+            case "Fn::FindInMap", [mapping, {"Ref": parameter}, key] if parameter in self.parameters:
+                return self.template["Mappings"][mapping][self.parameters[parameter]][key]
             case "Fn::Equals" | "Fn::Not" | "Fn::And" | "Fn::Or", list():
                 return _logic(name, self.value(argument))
         return None
@@ -133,6 +135,8 @@ def _without(template: Value, names: set[str]) -> Value:
         output.pop("Description", None)
     result["Rules"] = {name: rule for name, rule in result["Rules"].items() if rule.get("RuleCondition") is not False}
     result["Conditions"] = {name: one for name, one in result["Conditions"].items() if not isinstance(one, bool)}
+    used = repr(result["Resources"])
+    result["Mappings"] = {name: one for name, one in result["Mappings"].items() if f"FindInMap': ['{name}'" in used}
     for name, resource in list(result["Resources"].items()):
         decided = fixed.condition(resource["Condition"]) if "Condition" in resource else None
         if decided is True:
@@ -179,7 +183,7 @@ def build(name: str, *, for_checkov: bool = False) -> str:
         del template["Resources"][alarm]
     for logical_id, resource in template["Resources"].items():
         if resource["Type"] == "AWS::CloudWatch::Alarm":
-            resource["Properties"]["AlarmDescription"] += f" See docs/runbook.md#{_runbook_section(logical_id)}"
+            resource["Properties"]["AlarmDescription"] += f" docs/runbook.md#{_runbook_section(logical_id)}"
             resource["Properties"] |= {"AlarmActions": [TOPIC], "OKActions": [TOPIC]}
         if not for_checkov and resource.get("Metadata", {}).pop("checkov", None) and not resource["Metadata"]:
             del resource["Metadata"]

@@ -164,7 +164,7 @@ Parameters:
     MaxValue: 2147483647
   Shell:
     Type: String
-    Description: Enable ECS Exec. Makes the root file system writable.
+    Description: Enable ECS Exec. Needed only to inspect a task's disk. Makes the root file system writable.
     Default: 'off'
     AllowedValues: ['off', 'on']
 
@@ -203,20 +203,20 @@ Rules:
         AssertDescription: BucketName and ReplicaBucket require Store=s3 and exclude each other.
 
 Mappings:
-  # MaximumPercent allows one extra task, so ECS starts a replacement before it stops an old task.
+  # This MaximumPercent allows one extra task, so ECS starts a replacement before it stops an old task.
   Counts:
-    '3': {MaximumPercent: 134}
-    '5': {MaximumPercent: 120}
-    '6': {MaximumPercent: 117}
-    '7': {MaximumPercent: 115}
-    '9': {MaximumPercent: 112}
-    '12': {MaximumPercent: 109}
-    '15': {MaximumPercent: 107}
-    '18': {MaximumPercent: 106}
-    '21': {MaximumPercent: 105}
-    '24': {MaximumPercent: 105}
-    '27': {MaximumPercent: 104}
-    '30': {MaximumPercent: 104}
+    '3': {Max: 134}
+    '5': {Max: 120}
+    '6': {Max: 117}
+    '7': {Max: 115}
+    '9': {Max: 112}
+    '12': {Max: 109}
+    '15': {Max: 107}
+    '18': {Max: 106}
+    '21': {Max: 105}
+    '24': {Max: 105}
+    '27': {Max: 104}
+    '30': {Max: 104}
   # Qdrant's keep-alive must exceed the load balancer's idle timeout, or requests can hit a closing connection.
   Idle:
     '60': {KeepAlive: '75'}
@@ -380,7 +380,7 @@ Resources:
       AvailabilityZoneRebalancing: ENABLED
       DeploymentConfiguration:
         MinimumHealthyPercent: 100
-        MaximumPercent: !FindInMap [Counts, !Ref Tasks, MaximumPercent]
+        MaximumPercent: !FindInMap [Counts, !Ref Tasks, Max]
         # The circuit breaker catches tasks that fail to start. The alarm catches a task that runs but is never ready.
         DeploymentCircuitBreaker:
           Enable: true
@@ -778,15 +778,42 @@ Resources:
         - {Key: load_balancing.algorithm.type, Value: weighted_random}
         - {Key: load_balancing.algorithm.anomaly_mitigation, Value: 'on'}
 
+  # The status page and the management API, at most five paths per rule. Qdrant uses none of these paths. The routes
+  # between tasks and the backup files are not listed, so those requests go to Qdrant, which has no such route.
+  # No rule depends on the service: a disaster recovery may need a decision before the service is created.
   StatusRule:
     Type: AWS::ElasticLoadBalancingV2::ListenerRule
     Properties:
       ListenerArn: !Ref Listener
       Priority: 1
-      # The status page and the entrypoint's API, which requires the key. Qdrant uses none of these paths.
-      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/status, /v1/*]}}]
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/status, /v1/overview, /v1/status, /v1/plan, /v1/peers]}}]
       Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
 
+  ApiRule:
+    Type: AWS::ElasticLoadBalancingV2::ListenerRule
+    Properties:
+      ListenerArn: !Ref Listener
+      Priority: 3
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/access, /v1/openapi.json, /v1/events, /v1/changes]}}]
+      Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
+
+  BackupRule:
+    Type: AWS::ElasticLoadBalancingV2::ListenerRule
+    Properties:
+      ListenerArn: !Ref Listener
+      Priority: 4
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/backups, /v1/sets, /v1/backup-requests/*, /v1/catalog, /v1/catalog/*]}}]
+      Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
+
+  ActionRule:
+    Type: AWS::ElasticLoadBalancingV2::ListenerRule
+    Properties:
+      ListenerArn: !Ref Listener
+      Priority: 5
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/restores, /v1/verifications, /v1/pause, /v1/canary]}}]
+      Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
+
+  # Ready tasks answer if there are any. Otherwise the load balancer fails open and uses all tasks.
   StatusTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Metadata:
