@@ -1,5 +1,5 @@
-//! Tests the status page in Chromium, if it is installed: rendering, escaping of names, and that nothing is shown
-//! without a key. `SCREENSHOTS=FOLDER` saves screenshots.
+//! Tests the status page in Chromium, if it is installed: rendering, escaping of names, the actions, and that nothing
+//! is shown without a key. `SCREENSHOTS=FOLDER` saves screenshots.
 
 #![allow(
     clippy::expect_used,
@@ -61,6 +61,10 @@ fn overview() -> Value {
 /// Serves the page as the control port does, and returns the overviews in order, repeating the last. If `overviews` is
 /// empty, every request for an overview gets 401.
 async fn serve(overviews: Vec<Value>) -> SocketAddr {
+    serve_page(page::HTML.to_owned(), page::POLICY.clone(), overviews).await
+}
+
+async fn serve_page(html: String, policy: String, overviews: Vec<Value>) -> SocketAddr {
     let asked = Arc::new(AtomicUsize::new(0));
     let answer = move |headers: HeaderMap| {
         let overview = overviews.get(asked.fetch_add(1, Ordering::Relaxed));
@@ -69,12 +73,8 @@ async fn serve(overviews: Vec<Value>) -> SocketAddr {
             _ => (StatusCode::UNAUTHORIZED, "no").into_response(),
         })
     };
-    let html = async || {
-        (
-            [(header::CONTENT_SECURITY_POLICY, page::POLICY)],
-            Html(page::HTML),
-        )
-    };
+    let html = ([(header::CONTENT_SECURITY_POLICY, policy)], Html(html));
+    let html = move || std::future::ready(html.clone());
     let router = Router::new()
         .route("/", get(html))
         .route("/v1/overview", get(answer));
@@ -84,7 +84,7 @@ async fn serve(overviews: Vec<Value>) -> SocketAddr {
     at
 }
 
-/// Returns the rendered DOM, or `None` if Chromium is not installed.
+/// Returns the rendered DOM up to the first script, or `None` if Chromium is not installed.
 async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
     let profile = tempfile::tempdir().unwrap();
     let mut browser = tokio::process::Command::new("chromium");
@@ -116,7 +116,8 @@ async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    Some(text)
+    // Drop the runbook and the script, whose source contains the texts that the tests look for.
+    Some(text.split("<script").next().unwrap().to_owned())
 }
 
 #[tokio::test]
@@ -160,10 +161,9 @@ async fn without_a_key_no_data_is_shown() {
     let Some(page) = drawn(serve(vec![]).await, "locked", &[]).await else {
         return;
     };
-    let seen = page.split("<script").next().unwrap();
-    assert!(seen.contains("<form id=\"ask\">"), "{seen}");
-    assert!(seen.contains("<div id=\"all\" hidden"), "{seen}");
-    assert!(!seen.contains("vectors"));
+    assert!(page.contains("<form id=\"ask\">"), "{page}");
+    assert!(page.contains("<div id=\"all\" hidden"), "{page}");
+    assert!(!page.contains("vectors"));
 }
 
 #[tokio::test]
@@ -185,4 +185,25 @@ async fn among_a_thousand_shards_the_under_replicated_one_comes_first_on_a_phone
     };
     let first = page.split_once("<h3>tenant-").unwrap().1;
     assert!(first.starts_with("99<"), "{page}");
+}
+
+/// The scenarios and their assertions are in the script. It runs in virtual time, so its waits cost nothing.
+#[tokio::test]
+async fn an_operator_restores_and_decides_by_clicks() {
+    const PAGE_SCRIPT: &str = "<script type=\"module\">";
+    let scenarios = include_str!("../src/api/page/tests/actions.js");
+    let both = format!("<script type=\"module\" nonce=\"test\">{scenarios}</script>{PAGE_SCRIPT}");
+    let html = page::HTML.replacen(PAGE_SCRIPT, &both, 1);
+    let policy = page::POLICY.replace("script-src", "script-src 'nonce-test'");
+    let mut overview = overview();
+    overview["backups"]["kept"] = json!({ "newest": "20261222T214500Z", "all": [{
+        "id": "20261222T214500Z", "at": 1_797_975_900, "complete": true, "verified": null, "bad": false,
+        "pinned": false, "going": false
+    }] });
+    let at = serve_page(html, policy, vec![overview]).await;
+    let Some(page) = drawn(at, "actions", &["--virtual-time-budget=60000"]).await else {
+        return;
+    };
+    let root = page.split("<head>").next().unwrap();
+    assert!(root.contains("data-result=\"passed\""), "{root}");
 }

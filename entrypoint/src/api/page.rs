@@ -1,23 +1,90 @@
-//! The status page at `/` of the control port. It is a single static file without external resources, and loads its
-//! data from `/v1/overview` with an API key that the user enters once.
+//! The status page at `/` and `/status` of the control port. It loads its data from `/v1` with the user's API key.
+//!
+//! The files in `page/` are joined into one response without external resources, because the load balancer forwards
+//! only a few paths, and a second request could reach a task of another version.
 
-/// The page's markup, including its script and styles.
-pub const HTML: &str = include_str!("page/page.html");
+use std::sync::LazyLock;
 
-/// The Content-Security-Policy: only inline script and styles, and requests to the page's own origin.
-pub const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
-                          connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
-                          frame-ancestors 'none'";
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use sha2::{Digest, Sha256};
+
+macro_rules! style {
+    () => {
+        concat!(
+            include_str!("page/status.css"),
+            include_str!("page/actions.css"),
+        )
+    };
+}
+
+/// The scripts share one scope. `main.js` starts the page, so it comes last.
+macro_rules! script {
+    () => {
+        concat!(
+            include_str!("page/dom.js"),
+            include_str!("page/format.js"),
+            include_str!("page/storage.js"),
+            include_str!("page/api.js"),
+            include_str!("page/dialog.js"),
+            include_str!("page/operations.js"),
+            include_str!("page/runbook.js"),
+            include_str!("page/summary.js"),
+            include_str!("page/nodes.js"),
+            include_str!("page/shards.js"),
+            include_str!("page/repair.js"),
+            include_str!("page/canary.js"),
+            include_str!("page/calendar.js"),
+            include_str!("page/backup.js"),
+            include_str!("page/backup_actions.js"),
+            include_str!("page/restore.js"),
+            include_str!("page/recovery.js"),
+            include_str!("page/history.js"),
+            include_str!("page/main.js"),
+        )
+    };
+}
+
+/// The page with its styles, its script and the runbook. The runbook is included so that the links of the alarms work
+/// without internet access and describe this version.
+pub const HTML: &str = concat!(
+    include_str!("page/head.html"),
+    "<style>",
+    style!(),
+    "</style>\n",
+    include_str!("page/body.html"),
+    "<script id=\"runbook-source\" type=\"text/markdown\">",
+    include_str!("../../../docs/runbook.md"),
+    "</script>\n<script type=\"module\">",
+    script!(),
+    "</script>\n</body>\n</html>\n",
+);
+
+/// The Content-Security-Policy: only the page's own script and styles, and requests to its own origin.
+pub static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let hash = |source: &str| STANDARD.encode(Sha256::digest(source));
+    format!(
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src data:; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+        hash(script!()),
+        hash(style!()),
+    )
+});
 
 #[cfg(test)]
 mod tests {
+    use planner::alarms::AlarmName;
+
     use super::*;
+
+    const RUNBOOK: &str = include_str!("../../../docs/runbook.md");
 
     #[test]
     fn the_page_is_small_and_self_contained() {
         assert!(HTML.len() < 150_000, "{}", HTML.len());
+        let html = HTML.replace(RUNBOOK, "");
+        let html = html.replace("http://www.w3.org/2000/svg", "");
         for foreign in ["http://", "https://", "src=", "@import", "url("] {
-            let html = HTML.replace("http://www.w3.org/2000/svg", "");
             assert!(!html.contains(foreign), "{foreign}");
         }
     }
@@ -32,6 +99,21 @@ mod tests {
             "eval(",
         ] {
             assert!(!HTML.contains(way), "{way}");
+        }
+    }
+
+    #[test]
+    fn no_included_text_opens_or_closes_a_script_element() {
+        for text in [RUNBOOK, script!()].map(str::to_lowercase) {
+            assert!(!text.contains("<script") && !text.contains("</script"));
+        }
+    }
+
+    #[test]
+    fn every_alarm_has_a_runbook_section() {
+        for alarm in AlarmName::ALL {
+            let heading = format!("\n## {}\n", alarm.entry().name);
+            assert!(HTML.contains(&heading), "{heading}");
         }
     }
 }

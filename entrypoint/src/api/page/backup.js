@@ -1,0 +1,100 @@
+// @ts-check
+// The selected backup and its collections.
+
+/** @type {{id: string, details?: BackupDetails, error?: string} | null} */
+let selectedBackup = null;
+
+/** @type {(id: string) => string} */
+const backupRoute = (id) => `catalog/${encodeURIComponent(id)}`;
+/** @type {(points: number | null) => string} */
+const pointsText = (points) => (points === null ? 'an unknown number of points' : plural(points, 'point'));
+/** @type {(collection: BackedUpCollection) => boolean} */
+const isIntact = ({ complete, corrupt }) => complete && !corrupt;
+
+/**
+ * Selects a backup, or reads the selected one again.
+ * @param {string | null} id
+ */
+async function selectBackup(id) {
+  /** @type {typeof selectedBackup} */
+  const selection = id ? { id, details: id === selectedBackup?.id ? selectedBackup.details : undefined } : null;
+  selectedBackup = selection;
+  render();
+  if (!selection || !state.overview || isReplay) return;
+  try {
+    selection.details = await requestJson('GET', backupRoute(selection.id));
+  } catch (error) {
+    selection.error = messageOf(error);
+  }
+  render();
+}
+
+/** @param {BackupDetails} backup */
+function collectionTable(backup) {
+  /** @param {BackedUpCollection} collection */
+  const row = (collection) => {
+    const { name, aliases, points, complete, corrupt, exists } = collection;
+    const notes = [
+      exists === false && tag('none', 'deleted'),
+      !complete && tag('warn', 'incomplete'),
+      corrupt && tag('bad', 'corrupt'),
+      aliases.length > 0 && el('small', null, `alias ${aliases.join(', ')}`),
+    ];
+    const restore =
+      isIntact(collection) && actionButton('Restore', () => restoreAction(backup.set, collection), `Restore ${name}`);
+    return el(
+      'tr',
+      null,
+      el('th', { scope: 'row' }, div('row', el('span', null, name), notes)),
+      el('td', { class: 'number' }, points?.toLocaleString('en') ?? 'unknown'),
+      el('td', { class: 'number' }, bytes(collection.bytes)),
+      state.access === 'manage' && el('td', { class: 'number' }, restore),
+    );
+  };
+  const head = el(
+    'tr',
+    null,
+    el('th', null, 'Collection'),
+    ['Points', 'Size', state.access === 'manage' && 'Action'].map(
+      (name) => name && el('th', { class: 'number' }, name),
+    ),
+  );
+  const label = `Collections in backup ${backup.set}`;
+  return el(
+    'table',
+    { class: 'spaced', 'aria-label': label },
+    el('thead', null, head),
+    el('tbody', null, backup.collections.map(row)),
+  );
+}
+
+/** @param {NonNullable<typeof selectedBackup>} selection */
+function backupView({ id, details, error }) {
+  const title = el('h3', null, `Backup ${id}`);
+  if (error) {
+    const problem = el(
+      'p',
+      { class: 'problem', role: 'alert' },
+      `Cannot read the backup: ${error} `,
+      button('Try again', () => selectBackup(id)),
+    );
+    return [title, problem];
+  }
+  if (!details)
+    return [title, soft(isReplay ? 'The recording does not include its collections.' : 'Reading the backup…')];
+  const { pin } = details;
+  const actions = [
+    actionButton('Verify', () => verifyAction(details)),
+    pin ? actionButton('Unpin', () => unpinAction(id)) : actionButton('Pin', () => pinAction(id)),
+  ];
+  return [
+    div('row', title, div('buttons end', actions)),
+    soft(`${backupTime(id)} · ${bytes(details.bytes)} · Qdrant ${details.qdrant}`),
+    pin && para(tag('busy', 'pinned'), ` by ${pin.by}: ${pin.why}`),
+    collectionTable(details),
+  ];
+}
+
+function drawBackup() {
+  draw('backup', [selectedBackup, state.access], () => selectedBackup && div('part', backupView(selectedBackup)));
+}

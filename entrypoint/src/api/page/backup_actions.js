@@ -1,0 +1,131 @@
+// @ts-check
+// Making, verifying, pinning and unpinning a backup.
+
+/** @returns {Action} */
+function backUpAction() {
+  return {
+    title: 'Back up now',
+    plan() {
+      const collections = state.overview && collectionsOf(state.overview);
+      return {
+        does: [
+          `The cluster backs up ${collections ? plural(collections.length, 'collection') : 'all collections'} and keeps serving.`,
+          'Retention does not delete a manual backup.',
+        ],
+        loses: [],
+        verb: 'Back up',
+        async run(owner) {
+          /** @type {{token: string, at: string}} */
+          const { token, at } = await requestJson('POST', 'backups', { owner });
+          const route = withQuery(`backup-requests/${encodeURIComponent(token)}`, { at });
+          showBackupProgress(route, { state: 'waiting', line: 'Waiting for the leader to start it.' });
+        },
+      };
+    },
+  };
+}
+
+/**
+ * @param {string} route
+ * @param {BackupProgress} progress
+ */
+function showBackupProgress(route, { state: phase, line }) {
+  const running = phase === 'waiting' || phase === 'running';
+  const tone = running ? 'busy' : phase === 'finished' ? 'ok' : 'bad';
+  showOperation({
+    id: route,
+    kind: 'backup',
+    tone,
+    title: `Backup ${running ? 'in progress' : phase}`,
+    lines: [line],
+    running,
+  });
+}
+
+/** @param {Operation} operation Its ID is the route that reports the progress. */
+async function pollBackup({ id: route }) {
+  /** @type {BackupProgress} */
+  const progress = await poll(route).catch((error) => ({
+    state: 'running',
+    line: `Cannot read the progress; retrying. ${messageOf(error)}`,
+  }));
+  if (findOperation(route)?.running) showBackupProgress(route, progress);
+}
+
+/**
+ * @param {BackupDetails} backup
+ * @returns {Action}
+ */
+function verifyAction({ set, bytes: size }) {
+  /** @param {string} owner */
+  const run = (owner) => {
+    runOperation('Verification', `Reading backup ${set}.`, async (showProgress) => {
+      const route = withQuery('verifications', { owner });
+      // The stream has no deadline, because it lasts as long as the verification.
+      const response = await withRetries(() => send('POST', route, { backup: set }, undefined));
+      for await (const line of jsonLines(response)) {
+        /** @type {VerificationLine} */
+        const { progress, end } = line;
+        if (progress) showProgress({ done: progress.bytes, total: progress.total });
+        if (end?.result === 'intact') return { tone: 'ok', title: 'Verification passed', lines: [end.line] };
+        if (end) return { tone: 'bad', title: 'Verification failed', lines: [end.line] };
+      }
+      throw new Error(`The connection closed before the result for backup ${set} arrived. Start it again.`);
+    });
+  };
+  const does = [
+    `A task reads the backup’s files (${bytes(size)}) from the store and checks them.`,
+    'Keep this page open until it finishes.',
+  ];
+  return { title: `Verify backup ${set}`, plan: () => ({ does, loses: [], verb: 'Verify', run }) };
+}
+
+/**
+ * @param {string} id
+ * @returns {Action}
+ */
+function pinAction(id) {
+  const reason = el('input', { required: '', maxlength: 250 });
+  return {
+    title: `Pin backup ${id}`,
+    details: field('Reason', reason),
+    plan: () => ({
+      does: ['The backup is kept until an operator unpins it.'],
+      loses: [],
+      verb: 'Pin',
+      async run(owner) {
+        await request('POST', `${backupRoute(id)}/pin`, { owner, reason: reason.value });
+        showResult('ok', 'Backup pinned', `Backup ${id} is kept until an operator unpins it.`);
+      },
+    }),
+  };
+}
+
+/**
+ * @param {string} id
+ * @returns {Action}
+ */
+function unpinAction(id) {
+  const route = `${backupRoute(id)}/pin`;
+  return {
+    title: `Unpin backup ${id}`,
+    async plan() {
+      /** @type {{done: string, would_delete: boolean}} */
+      const { done, would_delete } = await requestJson(
+        'DELETE',
+        withQuery(route, { owner: dryRunOwner(), dry_run: 'true' }),
+      );
+      return {
+        does: [done],
+        loses: would_delete ? [`Backup ${id}: no other retention rule keeps it.`] : [],
+        verb: 'Unpin',
+        typed: would_delete ? id : undefined,
+        subject: would_delete,
+        async run(owner) {
+          await request('DELETE', withQuery(route, { owner }));
+          showResult('ok', 'Backup unpinned', `Retention applies to backup ${id} again.`);
+        },
+      };
+    },
+  };
+}

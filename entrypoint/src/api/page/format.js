@@ -1,0 +1,67 @@
+// @ts-check
+// Formats numbers, times and names. All times are UTC.
+
+const DAY = 86400;
+
+/** @type {(count: number, noun: string) => string} */
+const plural = (count, noun) => `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
+/** @type {(time: string) => number} */
+const unixSeconds = (time) => Date.parse(time) / 1000;
+/** @type {(seconds: number) => string} */
+const isoTime = (seconds) => new Date(seconds * 1000).toISOString();
+/** @type {(time: string) => string} */
+const clock = (time) => isoTime(unixSeconds(time)).slice(11, 19);
+/** @type {(time: string) => string} */
+const dateAndClock = (time) => isoTime(unixSeconds(time)).slice(0, 19).replace('T', ' ');
+/** @type {(a: string, b: string) => number} */
+const byText = (a, b) => Number(a > b) - Number(a < b);
+/** @type {(error: unknown) => string} */
+const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * The time in a backup ID such as 20261228T231500Z.
+ * @param {string} id
+ */
+const backupTime = (id) => `${id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/, '$1-$2-$3 $4:$5:$6')} UTC`;
+
+/** @param {{task: string | null, peer: string | null}} node */
+function nodeName({ task, peer }) {
+  if (!task) return `node ${peer}`;
+  return task.length > 14 ? task.slice(0, 8) : task;
+}
+
+/** @param {number} seconds */
+function duration(seconds) {
+  if (!Number.isFinite(seconds)) return 'unknown';
+  const whole = Math.max(0, Math.round(seconds));
+  if (whole < 90) return `${whole} s`;
+  if (whole < 5400) return `${Math.round(whole / 60)} min`;
+  if (whole < 2 * DAY) return `${Math.round(whole / 3600)} h`;
+  return `${Math.round(whole / DAY)} days`;
+}
+
+/** @param {number} count */
+function bytes(count) {
+  let [value, unit] = [count, 0];
+  while (value >= 1024 && unit < 4) {
+    value /= 1024;
+    unit++;
+  }
+  return `${value >= 100 || !unit ? Math.round(value) : value.toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][unit]}`;
+}
+
+/**
+ * @template Item, Key
+ * @param {Item[]} items
+ * @param {(item: Item) => Key} keyOf
+ */
+function groupBy(items, keyOf) {
+  /** @type {Map<Key, Item[]>} */
+  const groups = new Map();
+  for (const item of items) {
+    const group = groups.get(keyOf(item)) ?? [];
+    group.push(item);
+    groups.set(keyOf(item), group);
+  }
+  return groups;
+}

@@ -1,0 +1,210 @@
+// @ts-check
+// Starts the page: asks for the key, polls the cluster, and draws what is known.
+
+const REFRESH_MS = 3000;
+const BACKGROUND_REFRESH_MS = 30000;
+/** The list of changes is read from the store and has a rate limit. */
+const CHANGES_REFRESH_MS = 15000;
+const STALE_SECONDS = 15;
+/** One task may refuse a key that the others accept, during a key rotation or if it predates JWT access. */
+const MOST_REFUSALS = 3;
+
+/** A rehearsal report puts recorded overviews here, which are replayed instead of polling. */
+const recording = $('recorded').textContent?.trim() ?? '';
+const isReplay = recording !== '';
+
+/** @returns {State} */
+const emptyState = () => ({ overview: null, access: 'none', restores: null, changes: null, changesError: '' });
+/** It is replaced when the key changes, so that late answers for the earlier key are discarded. */
+let state = emptyState();
+let answeredAt = 0;
+let changesDueAt = 0;
+let refusals = 0;
+let refreshTimer = 0;
+
+function render() {
+  const { overview } = state;
+  if (!overview) return;
+  const headline = verdict(overview);
+  document.title = `${headline[1]} · ${overview.service}`;
+  setText('name', overview.service);
+  setText('life', overview.generation === null ? 'no generation yet' : `generation ${overview.generation}`);
+  drawVerdict(headline);
+  for (const section of [
+    drawTiles,
+    drawAlarms,
+    drawZones,
+    drawShards,
+    drawRepair,
+    drawCanary,
+    drawCalendar,
+    drawEvents,
+  ]) {
+    section(overview);
+  }
+  if (!isReplay) drawDashboardLink(overview);
+  drawOperations();
+  drawBackup();
+  drawChanges();
+  const { task, controller } = overview.told_by;
+  setText(
+    'foot',
+    `Reported by task ${task}${controller ? ' (leader)' : ''}.${state.access === 'read' ? ' This key is read-only.' : ''}`,
+  );
+}
+
+/**
+ * Forgets the key and everything that was read with it, and asks for another.
+ * @param {string} problem
+ */
+function askForKey(problem) {
+  clearTimeout(refreshTimer);
+  setApiKey(null, false);
+  state = emptyState();
+  selectedBackup = null;
+  [answeredAt, changesDueAt, refusals, leaderTrustedUntil] = [0, 0, 0, 0];
+  setOperations([]);
+  actionDialog.close();
+  for (const id of [...drawn.keys(), 'name', 'life', 'foot', 'announcement']) fill(id);
+  drawn.clear();
+  document.title = 'Qdrant cluster';
+  $('all').hidden = true;
+  $('ask').hidden = false;
+  setText('refused', problem);
+  $('secret').focus();
+}
+
+/** @param {State} session */
+async function pollAccess(session) {
+  /** @type {{access: string, reason?: string} | null} */
+  const answer = await poll('access').catch(() => null);
+  // Without an answer, as from a task of an earlier release, the last known access stands.
+  if (answer) session.access = answer.access;
+  render();
+  return answer;
+}
+
+/** @param {State} session */
+async function pollRestores(session) {
+  /** @type {Restores | null} */
+  const restores = await poll('restores').catch(() => null);
+  // A task that has not joined the cluster cannot answer; the last known progress stands.
+  if (restores && session === state) acceptRestores(restores);
+  render();
+}
+
+/** @param {State} session */
+async function pollChanges(session) {
+  if (Date.now() < changesDueAt) return;
+  changesDueAt = Date.now() + CHANGES_REFRESH_MS;
+  try {
+    session.changes = await poll('changes');
+    session.changesError = '';
+  } catch (error) {
+    if (!hasStatus(error, 404)) session.changesError = messageOf(error);
+  }
+  render();
+}
+
+async function refresh() {
+  clearTimeout(refreshTimer);
+  const session = state;
+  const access = pollAccess(session);
+  try {
+    /** @type {Overview} */
+    const overview = await poll('overview');
+    if (session !== state) return;
+    // Each of these is drawn when it arrives, so a slow one delays nothing else.
+    pollRestores(session);
+    pollChanges(session);
+    operations.filter(({ kind, running }) => kind === 'backup' && running).forEach(pollBackup);
+    [state.overview, answeredAt, refusals] = [overview, Date.now(), 0];
+    showPage();
+    render();
+  } catch (error) {
+    const answer = hasStatus(error, 401) ? await access : null;
+    if (session !== state) return;
+    if (hasStatus(error, 401)) {
+      if (!apiKey()) return askForKey('');
+      const refusedAtOnce = !answeredAt && answer?.access === 'none';
+      if (refusedAtOnce || ++refusals >= MOST_REFUSALS)
+        return askForKey(`Access denied: ${answer?.reason ?? 'invalid API key'}.`);
+    } else if (!answeredAt) {
+      showPage();
+      drawVerdict(['none', 'Cannot reach the cluster', messageOf(error)]);
+    }
+  }
+  clearTimeout(refreshTimer);
+  refreshTimer = setTimeout(refresh, document.hidden ? BACKGROUND_REFRESH_MS : REFRESH_MS);
+}
+
+function refreshAfterChange() {
+  if (!state.overview) return;
+  changesDueAt = 0;
+  if (selectedBackup) selectBackup(selectedBackup.id);
+  refresh();
+}
+
+function showPage() {
+  $('ask').hidden = true;
+  $('all').hidden = false;
+  $('forget').hidden = !apiKey();
+}
+
+function showFreshness() {
+  const age = answeredAt ? (Date.now() - answeredAt) / 1000 : 0;
+  const stale = age > STALE_SECONDS;
+  document.body.classList.toggle('old', stale);
+  const since = isoTime(answeredAt / 1000).slice(11, 19);
+  setText('fresh', !answeredAt ? '' : stale ? `no response since ${since} UTC; showing the last known state` : 'live');
+}
+
+/** @param {Event} event */
+function submitKey(event) {
+  event.preventDefault();
+  const key = $input('secret').value.trim();
+  $input('secret').value = '';
+  if (!/^[ -~]+$/.test(key)) return setText('refused', 'The key has characters that an HTTP header cannot hold.');
+  setApiKey(key, $input('remember').checked);
+  setText('refused', '');
+  state = emptyState();
+  refresh();
+}
+
+function replay() {
+  /** @type {{when: string, overview: Overview}[]} */
+  const moments = JSON.parse(recording);
+  const slider = $input('moment');
+  const showMoment = () => {
+    const { when, overview } = moments[Number(slider.value)];
+    setText('when', when);
+    state.overview = overview;
+    render();
+  };
+  $('all').hidden = false;
+  $('play').hidden = false;
+  slider.max = String(moments.length - 1);
+  slider.addEventListener('input', showMoment);
+  showMoment();
+}
+
+function start() {
+  migrateApiKey();
+  loadOperations();
+  setUpDialog();
+  $('ask').addEventListener('submit', submitKey);
+  $('forget').addEventListener('click', () => {
+    operatorName.set(null);
+    askForKey('');
+  });
+  document.addEventListener('visibilitychange', () => {
+    if (!document.hidden && !$('all').hidden) refresh();
+  });
+  setInterval(showFreshness, 1000);
+  refresh();
+  openRunbook(location.hash.slice(1));
+}
+
+$('runbook-close').addEventListener('click', () => typedElement('runbook', HTMLDialogElement).close());
+if (isReplay) replay();
+else start();

@@ -1,0 +1,88 @@
+// @ts-check
+// The nodes, grouped by zone.
+
+/** @type {Record<string, [Tone, string]>} */
+const NODE_STATES = {
+  alive: ['ok', ''],
+  hung: ['bad', 'Qdrant not responding'],
+  unsure: ['warn', 'unreachable'],
+  dead: ['bad', 'dead'],
+  outside: ['busy', 'not joined yet'],
+};
+
+/**
+ * @param {string} name
+ * @param {number | null | undefined} used
+ * @param {number | undefined} size
+ */
+function usageBar(name, used, size) {
+  const label = el('span', null, name);
+  if (!size || used === null || used === undefined) return [label, el('span', null, 'unknown'), el('span')];
+  const share = used / size;
+  const percent = Math.round(share * 100);
+  const bar = el('i', {
+    class: share >= 0.95 ? 'bad' : share >= 0.8 ? 'warn' : 'ok',
+    css: { '--part': `${percent}%` },
+  });
+  return [label, bar, el('span', null, `${percent} % of ${bytes(size)}`)];
+}
+
+/**
+ * @param {ClusterNode} node
+ * @param {number | null} replicas
+ */
+function nodeCard(node, replicas) {
+  const [tone, problem] = NODE_STATES[node.state] ?? ['none', node.state];
+  const { disk_size, disk_free, memory_limit, memory_used, alarms = [] } = node.room ?? {};
+  const diskUsed = disk_size && disk_free !== undefined ? disk_size - disk_free : null;
+  const facts = [
+    node.peer && (replicas === null ? 'replicas unknown' : plural(replicas, 'replica')),
+    node.qdrant && `Qdrant ${node.qdrant}`,
+    node.revision,
+  ];
+  // `node_silent` is about another node, so showing it on the reporting node's card would mislead.
+  const alarmTags = alarms
+    .filter((name) => name !== 'node_silent')
+    .map((name) => runbookLink(name, name.replaceAll('_', ' '), `tag ${node.critical ? 'bad' : 'warn'}`));
+  return div(
+    `card node ${tone}`,
+    div(
+      'row',
+      el('h3', { title: node.task }, nodeName(node)),
+      node.leads && tag('busy', 'controller'),
+      node.state === 'alive' && (node.ready ? tag('ok', 'ready') : tag('warn', 'not ready')),
+      problem && tag(tone, problem),
+      node.leaving && tag('warn', 'leaving'),
+    ),
+    soft(facts.filter(Boolean).join(' · ')),
+    node.state !== 'alive' && soft(node.says),
+    node.state !== 'dead' &&
+      div('room', usageBar('Disk', diskUsed, disk_size), usageBar('Memory', memory_used, memory_limit)),
+    alarmTags.length > 0 && el('p', { class: 'row spaced' }, alarmTags),
+  );
+}
+
+/** @param {Overview} overview */
+function drawZones(overview) {
+  const copies = collectionsOf(overview)?.flatMap(({ shards = [] }) => shards.flatMap((shard) => shard.copies));
+  const nodes = overview.nodes.map((node, index) => ({
+    node,
+    replicas: copies ? copies.filter(([holder]) => holder === index).length : null,
+  }));
+  nodes.sort((a, b) => byZone(a.node, b.node) || byText(a.node.task ?? '', b.node.task ?? ''));
+  draw('zones', nodes, () =>
+    [...groupBy(nodes, ({ node }) => node.zone || 'Zone unknown')].map(([zone, members]) =>
+      div(
+        'zone',
+        el('h3', null, zone),
+        members.map(({ node, replicas }) => nodeCard(node, replicas)),
+      ),
+    ),
+  );
+}
+
+/**
+ * Orders nodes by zone. Those with an unknown zone come last.
+ * @type {(a?: ClusterNode, b?: ClusterNode) => number}
+ */
+const byZone = (a, b) => Number(!a?.zone) - Number(!b?.zone) || byText(a?.zone ?? '', b?.zone ?? '');

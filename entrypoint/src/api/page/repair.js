@@ -1,0 +1,111 @@
+// @ts-check
+// What the controller is doing, and pausing and resuming it.
+
+const MOST_WAITS = 12;
+
+/** @param {Overview} overview */
+function transferLines(overview) {
+  /** @param {number | null} index */
+  const name = (index) =>
+    index !== null && overview.nodes[index] ? nodeName(overview.nodes[index]) : 'an unknown node';
+  return (collectionsOf(overview) ?? []).flatMap(({ name: collection, transfers = [] }) =>
+    transfers.map(
+      ({ shard, from, to, moves }) =>
+        `${collection}/${shard}: ${name(from)} → ${name(to)} (${moves ? 'moving' : 'replicating'})`,
+    ),
+  );
+}
+
+/** @param {Overview} overview */
+function repairView(overview) {
+  const { cluster, plan, repair } = overview;
+  if (!cluster || !plan) return soft('Repair plan unavailable: no data from the leader.');
+  const lines = flatten([
+    cluster.paused && para(tag('warn', 'paused'), ` by ${cluster.paused.owner}: ${cluster.paused.reason}`),
+    plan.why && para(plan.why),
+    plan.dry_run && para(tag('warn', 'dry run'), ' no changes are made'),
+    transferLines(overview).map((line) => div('', line, div('flow'))),
+    plan.actions?.map((action) => para(tag('busy', 'now'), ' ', action)),
+    plan.withheld && para(tag('warn', 'blocked'), ' ', plan.withheld),
+  ]);
+  const waits = plan.waiting_on ?? [];
+  const more = waits.length > MOST_WAITS ? [soft(`and ${waits.length - MOST_WAITS} more`)] : [];
+  return div(
+    'stack',
+    lines,
+    !lines.length && !waits.length && para('Nothing to repair.'),
+    repair.running_seconds !== null
+      ? soft('Some replicas are missing.')
+      : repair.last_seconds !== null && soft(`The last repair took ${duration(repair.last_seconds)}.`),
+    waits.length > 0 && div('', soft('Waiting'), list([...waits.slice(0, MOST_WAITS), ...more])),
+  );
+}
+
+/** @param {Overview} overview */
+function drawRepair(overview) {
+  const { cluster, plan, repair } = overview;
+  const data = [plan, cluster?.paused, transferLines(overview), repair.running_seconds === null, repair.last_seconds];
+  draw('repair', data, () => repairView(overview));
+  // Without the leader's data, it is unknown whether the controller is paused.
+  const paused = cluster ? Boolean(cluster.paused) : null;
+  draw('repair-actions', [paused, state.access], () =>
+    div(
+      'buttons',
+      paused !== true && actionButton('Pause', pauseAction),
+      paused !== false && actionButton('Resume', resumeAction),
+    ),
+  );
+}
+
+/** @returns {Action} */
+function pauseAction() {
+  const hours = { '1 hour': 1, '2 hours': 2, '8 hours': 8, '1 day': 24, '7 days': 168 };
+  const length = el(
+    'select',
+    null,
+    Object.entries(hours).map(([text, count]) => el('option', { value: count * 3600 }, text)),
+  );
+  const reason = el('input', { required: '', maxlength: 250 });
+  return {
+    title: 'Pause the controller',
+    options: field('Duration', length),
+    details: field('Reason', reason),
+    plan: () => ({
+      does: [
+        `The controller changes nothing for ${length.selectedOptions[0].text}, or until you resume it. Qdrant keeps serving.`,
+      ],
+      loses: [
+        'Repairs, backups, restores and rolling updates stop during the pause.',
+        'If all tasks stop meanwhile, they make no final backup.',
+      ],
+      verb: 'Pause',
+      async run(owner) {
+        const response = await request('POST', 'pause', { owner, reason: reason.value, seconds: Number(length.value) });
+        showResult('warn', 'Controller paused', `The controller is ${(await response.text()).trim()}.`);
+      },
+    }),
+  };
+}
+
+/** @returns {Action} */
+function resumeAction() {
+  return {
+    title: 'Resume the controller',
+    plan() {
+      const paused = state.overview?.cluster?.paused ?? null;
+      return {
+        does: [
+          paused ? `The pause by ${paused.owner} ends: ${paused.reason}` : 'Any pause ends.',
+          'Repairs, backups and restores continue.',
+        ],
+        loses: [],
+        verb: 'Resume',
+        subject: paused,
+        async run(owner) {
+          await request('DELETE', withQuery('pause', { owner }));
+          showResult('ok', 'Controller resumed', 'Repairs, backups and restores continue.');
+        },
+      };
+    },
+  };
+}

@@ -1,0 +1,191 @@
+// @ts-check
+// Manual restores: starting one, following it, and cancelling it.
+
+/** How long an answer from the leader, or to the operator's own request, outranks those of tasks that may lag. */
+const TRUST_MS = 15000;
+let leaderTrustedUntil = 0;
+let ownRestore = { token: '', trustedUntil: 0 };
+
+/** @type {(job: RestoreJob) => boolean} */
+const isOver = ({ state: phase }) => phase === 'finished' || (typeof phase === 'object' && 'failed' in phase);
+
+/** @type {(deleted: DeletedCollection) => Child} */
+const deletionText = ({ name, points }) => [
+  'The live collection ',
+  code(name),
+  ` is deleted, with ${pointsText(points)}.`,
+];
+
+/** @param {Restores} restores */
+function acceptRestores(restores) {
+  const now = Date.now();
+  if (now < ownRestore.trustedUntil && restores.job?.token !== ownRestore.token) return;
+  if (restores.from_leader) leaderTrustedUntil = now + TRUST_MS;
+  else if (now < leaderTrustedUntil) return;
+  state.restores = restores;
+  const current = [
+    restores.job && restoreOperation(restores.job, restores),
+    restores.everything && recoveryOperation(restores.everything, restores),
+  ];
+  for (const operation of current) {
+    if (!operation) continue;
+    const shown = findOperation(operation.id);
+    // A restore that ended before this tab saw it is not news, and one that has ended never runs again.
+    if (shown ? shown.running : operation.running) showOperation(operation);
+    if (shown?.running && !operation.running) refreshAfterChange();
+  }
+  if (!restores.from_leader) return;
+  for (const { id, kind, running } of operations) {
+    if (!running || !['restore', 'recovery'].includes(kind) || current.some((operation) => operation?.id === id))
+      continue;
+    const lines = ['The cluster no longer has the record of this restore. See the changes and events.'];
+    showOperation({ id, kind, tone: 'warn', title: 'Result unknown', lines });
+  }
+}
+
+/**
+ * @param {RestoreJob} job
+ * @param {Partial<Restores>} progress
+ * @returns {Operation}
+ */
+function restoreOperation({ token, by, set, pieces, state: phase }, { activity = '', bytes: count }) {
+  const names = Object.entries(pieces).map(([name, { from, then }]) =>
+    then === 'nothing' ? `${from} as ${name}` : from,
+  );
+  const what = `${names.join(', ')} from backup ${set}, requested by ${by}.`;
+  /** @type {Pick<Operation, 'id' | 'kind'>} */
+  const base = { id: `restore ${token}`, kind: 'restore' };
+  if (phase === 'finished') return { ...base, tone: 'ok', title: 'Restore finished', lines: [`Restored ${what}`] };
+  if (typeof phase === 'string') {
+    return {
+      ...base,
+      tone: 'busy',
+      title: 'Restore in progress',
+      lines: [`Restoring ${what}`, activity],
+      running: true,
+      bytes: count,
+    };
+  }
+  const lines = [`Restore of ${what}`, phase.failed ?? phase.undoing ?? ''];
+  if ('failed' in phase) return { ...base, tone: 'bad', title: 'Restore failed', lines };
+  return { ...base, tone: 'busy', title: 'Rolling back the restore', lines, running: true };
+}
+
+/** @param {RestoreJob} job The answer to the operator's own request. */
+function followRestore(job) {
+  ownRestore = { token: job.token, trustedUntil: Date.now() + TRUST_MS };
+  showOperation(restoreOperation(job, {}));
+}
+
+/**
+ * @param {string} backup
+ * @param {BackedUpCollection} collection
+ * @returns {Action}
+ */
+function restoreAction(backup, collection) {
+  const deleted = collection.exists === false;
+  const inPlace = el('input', { type: 'radio', name: 'target', checked: deleted && '' });
+  const beside = el('input', { type: 'radio', name: 'target', checked: !deleted && '' });
+  const newName = el('input', { value: `${collection.name}-restored`, autocapitalize: 'none', spellcheck: 'false' });
+  const nameField = field('New name', newName);
+  const options = el(
+    'div',
+    { class: 'stack', role: 'radiogroup', 'aria-label': 'Where to restore it' },
+    el('label', { class: 'choice' }, inPlace, `Under its own name${deleted ? '' : ', replacing the live collection'}`),
+    el('label', { class: 'choice' }, beside, 'Under another name'),
+  );
+  const showNameField = () => {
+    nameField.hidden = inPlace.checked;
+  };
+  options.addEventListener('input', showNameField);
+  showNameField();
+  return {
+    title: `Restore ${collection.name}`,
+    options: [options, nameField],
+    plan() {
+      if (inPlace.checked) return planRestore(backup, collection, undefined);
+      if (!newName.value.trim()) throw new Error('Enter a name for the restored collection.');
+      return planRestore(backup, collection, newName.value.trim());
+    },
+  };
+}
+
+/**
+ * @param {string} backup
+ * @param {BackedUpCollection} collection
+ * @param {string | undefined} newName
+ * @returns {Promise<Plan>}
+ */
+async function planRestore(backup, collection, newName) {
+  const target = { set: backup, collection: collection.name, as: newName };
+  /** @type {RestoreAnswer} */
+  const { job, deletes } = await requestJson('POST', 'restores', {
+    ...target,
+    owner: dryRunOwner(),
+    replace: !newName,
+    dry_run: true,
+  });
+  if (!job) throw new Error('A disaster recovery is in progress. Wait until it has finished.');
+  const [[name, piece]] = Object.entries(job.pieces);
+  const replaced = typeof piece.then === 'object' ? (piece.present ?? piece.from) : undefined;
+  // If the name is an alias by now, the cluster may choose another collection of the backup.
+  const size = piece.from === collection.name ? ` (${pointsText(collection.points)}, ${bytes(collection.bytes)})` : '';
+  /** @type {Child[]} */
+  const does = [
+    [code(piece.from), `${size} is restored as of ${backupTime(job.set)} into the new collection `, code(name), '.'],
+  ];
+  if (piece.then !== 'nothing')
+    does.push([code(collection.name), ' then becomes its alias, so clients need no change.']);
+  const loses = replaced
+    ? [
+        deletionText(deletes?.find((deleted) => deleted.name === replaced) ?? { name: replaced, points: null }),
+        'All writes to it since the backup are lost. It is deleted last, after the restored data is checked.',
+      ]
+    : [];
+  return {
+    does,
+    loses,
+    verb: replaced ? 'Replace' : 'Restore',
+    typed: replaced,
+    subject: [job.set, job.pieces],
+    async run(owner) {
+      // Without `replace`, the cluster refuses if a client has created the collection since the dry run.
+      const consent = replaced && { replace: true, expected_lost: [replaced] };
+      /** @type {RestoreAnswer} */
+      const started = await requestJson('POST', 'restores', { ...target, ...consent, set: job.set, owner });
+      if (started.job) followRestore(started.job);
+    },
+  };
+}
+
+/** @returns {Action} */
+function cancelRestoreAction() {
+  return {
+    title: 'Cancel the restore',
+    async plan() {
+      /** @type {Restores} */
+      const { job } = await requestJson('GET', 'restores');
+      if (!job || isOver(job)) throw new Error('No manual restore is running.');
+      const naming = job.state === 'naming';
+      const created = Object.keys(job.pieces).map((name) => [
+        'The partly restored collection ',
+        code(name),
+        ' is deleted.',
+      ]);
+      return {
+        does: [
+          `The restore from backup ${job.set}, requested by ${job.by}, stops.`,
+          naming
+            ? 'It is in its last step: the restored collections stay, and one that it replaces may already be deleted.'
+            : 'The live collections stay as they are.',
+        ],
+        loses: naming ? [] : created,
+        verb: 'Cancel restore',
+        subject: [job.token, naming],
+        async run(owner) {
+          followRestore(await requestJson('DELETE', 'restores', { owner }));
+        },
+      };
+    },
+  };
+}

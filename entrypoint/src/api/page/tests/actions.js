@@ -1,0 +1,220 @@
+// @ts-check
+// Clicks through the page against a scripted API. entrypoint/tests/page_in_browser.rs runs this before the page's own
+// script, serves the overview, and reads the result from the root element.
+export {};
+
+const EVIL = '<img src=x>';
+const SET = '20261222T214500Z';
+
+/** @typedef {Record<string, unknown>} Body */
+/**
+ * The answers by method and path. Any other route is missing, as on a task of an earlier release.
+ * @type {Record<string, (body: Body) => unknown>}
+ */
+const routes = {};
+/**
+ * The requests that were not reads or dry runs.
+ * @type {Body[]}
+ */
+const sent = [];
+
+const serverFetch = window.fetch;
+window.fetch = async (url, options) => {
+  const [path, query = ''] = String(url).split('?');
+  if (path === 'v1/overview') return serverFetch(url);
+  const route = `${options?.method} ${path}`;
+  const body = { ...Object.fromEntries(new URLSearchParams(query)), ...JSON.parse(String(options?.body ?? '{}')) };
+  if (options?.method !== 'GET' && !body.dry_run) sent.push({ route, ...body });
+  const answer = routes[route]?.(body) ?? new Response('', { status: 404 });
+  return answer instanceof Response ? answer : new Response(JSON.stringify(answer));
+};
+
+/** @type {(actual: unknown, expected: unknown) => void} */
+function assertEqual(actual, expected) {
+  const [left, right] = [JSON.stringify(actual), JSON.stringify(expected)];
+  if (left !== right) throw new Error(`expected ${right}, got ${left}`);
+}
+
+/** @type {<T>(what: string, find: () => T) => Promise<NonNullable<T>>} */
+async function until(what, find) {
+  for (const deadline = Date.now() + 20000; Date.now() < deadline; ) {
+    const found = find();
+    if (found) return found;
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+  throw new Error(`timed out waiting for: ${what}`);
+}
+
+/** The part of the page that a user can reach. */
+const reachable = () => document.querySelector('dialog[open]') ?? document.querySelector('#all');
+/** @param {string} text */
+const see = (text) => until(text, () => reachable()?.textContent?.includes(text));
+
+/** @param {string} name */
+function findButton(name) {
+  const buttons = [...(reachable()?.querySelectorAll('button') ?? [])];
+  return buttons.find((button) => (button.getAttribute('aria-label') ?? button.textContent) === name);
+}
+
+/** @param {string} name */
+async function click(name) {
+  await until(`button ${name}`, () => findButton(name)?.disabled === false);
+  findButton(name)?.click();
+}
+
+/** @type {(selector: string, value: string) => void} */
+function type(selector, value) {
+  const input = document.querySelector(selector);
+  if (!(input instanceof HTMLInputElement)) throw new Error(`no input ${selector}`);
+  input.value = value;
+  input.dispatchEvent(new Event('input', { bubbles: true }));
+}
+
+/** @type {(token: string, then: unknown, phase: unknown) => Body} */
+const job = (token, then, phase) => ({
+  token,
+  by: 'operator',
+  set: SET,
+  pieces: { new: { from: 'notes', then } },
+  state: phase,
+});
+
+/** @param {Body} fields */
+function reportRestores(fields) {
+  routes['GET v1/restores'] = () => ({ everything: null, job: null, from_leader: true, ...fields });
+}
+
+async function aKeyOfAnEarlierReleaseMovesToTheTab() {
+  await see('vectors');
+  assertEqual([localStorage.length, sessionStorage.getItem('qdrant-cluster-key')], [0, 'secret']);
+}
+
+async function theReadOnlyKeySeesNoButtons() {
+  await click(`Backup ${SET}, complete`);
+  await see('1,200');
+  await see(`${EVIL} paused`);
+  await see('This key is read-only.');
+  assertEqual(document.querySelectorAll('.act').length, 0);
+  routes['GET v1/access'] = () => ({ access: 'manage' });
+}
+
+async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
+  let refusals = 1;
+  routes['POST v1/restores'] = (body) =>
+    body.dry_run || refusals-- <= 0 ? { job: job('a', 'name', 'running') } : null;
+  await click('Restore notes');
+  await see('Nothing is lost.');
+  type('#owner', 'operator');
+  await click('Restore');
+  await see('Restore in progress');
+  const expected = { route: 'POST v1/restores', set: SET, collection: 'notes', owner: 'operator' };
+  assertEqual(sent.splice(0), [expected, expected]);
+  reportRestores({ job: job('a', 'name', 'finished') });
+  await see('Restore finished');
+}
+
+async function replacingNeedsTheNameAndAnUnchangedPlan() {
+  let uuid = 'first';
+  const deletes = [{ name: 'notes', points: 7 }];
+  routes['POST v1/restores'] = () => ({ job: job('b', { replace: { uuid } }, 'running'), deletes });
+  await click('Restore notes');
+  await see('notes is deleted, with 7 points');
+  type('#typed', 'note');
+  assertEqual(findButton('Replace')?.disabled, true);
+  type('#typed', 'notes');
+  uuid = 'recreated';
+  await click('Replace');
+  await see('The cluster has changed');
+  assertEqual([sent, findButton('Replace')?.disabled], [[], true]);
+  type('#typed', 'notes');
+  await click('Replace');
+  await see('Restore in progress');
+  const consent = { replace: true, expected_lost: ['notes'] };
+  assertEqual(sent.splice(0), [
+    { route: 'POST v1/restores', set: SET, collection: 'notes', ...consent, owner: 'operator' },
+  ]);
+  reportRestores({ job: job('b', 'name', { failed: EVIL }) });
+  await see('Restore failed');
+}
+
+async function aRequestWithoutAnAnswerIsNotRepeated() {
+  routes['POST v1/backups'] = () => new Response('', { status: 504 });
+  await click('Back up now');
+  await click('Back up');
+  await see('may still take effect');
+  assertEqual(sent.splice(0), [{ route: 'POST v1/backups', owner: 'operator' }]);
+  await click('Close');
+}
+
+async function aVerificationThatIsCutOffIsNoSuccess() {
+  routes['POST v1/verifications'] = () => new Response('{"progress":{"bytes":1,"total":2}}\n');
+  await click('Verify');
+  await click('Verify');
+  await see('Verification did not finish');
+  assertEqual(sent.splice(0), [{ route: 'POST v1/verifications', owner: 'operator', backup: SET }]);
+}
+
+async function aWaitingRecoveryIsDecided() {
+  const everything = { generation: { number: 4 }, set: null, collections: {}, given_up: [], finished: false };
+  reportRestores({ everything, needs_decision: 'a newer backup is unreadable' });
+  routes['GET v1/catalog'] = () => ({ backups: [{ set: SET, restorable: true, labels: { state: '2/2 complete' } }] });
+  routes['POST v1/restores'] = () => ({ wish: { lost: [EVIL] } });
+  await click('Choose a backup');
+  await see(`The collection ${EVIL}`);
+  assertEqual(findButton('Restore this backup')?.disabled, true);
+  type('#typed', EVIL);
+  await click('Restore this backup');
+  await see('Decision recorded');
+  assertEqual(sent.splice(0), [{ route: 'POST v1/restores', set: SET, owner: 'operator', expected_lost: [EVIL] }]);
+  reportRestores({ everything: { ...everything, set: SET, finished: true } });
+  await see('Disaster recovery finished');
+}
+
+async function anAlarmOpensItsRunbookSection() {
+  const link = await until('the link', () => document.querySelector('a[href="#node_silent"]'));
+  link.dispatchEvent(new Event('click', { cancelable: true }));
+  await until('the section', () => document.querySelector('#runbook[open] #runbook-section p'));
+  await see('Runbook: node_silent');
+  await click('Close');
+}
+
+/** @type {string[]} */
+const errors = [];
+window.addEventListener('error', (event) => errors.push(event.message));
+window.addEventListener('unhandledrejection', (event) => errors.push(String(event.reason)));
+window.addEventListener('securitypolicyviolation', (event) => errors.push(event.violatedDirective));
+
+localStorage.setItem('qdrant-cluster-key', 'secret');
+reportRestores({});
+routes['GET v1/access'] = () => ({ access: 'read' });
+routes['GET v1/changes'] = () => [
+  { at: '2026-12-22T21:00:00Z', owner: EVIL, credential: 'API key', from: '::1', what: 'paused' },
+];
+routes[`GET v1/catalog/${SET}`] = () => {
+  const collection = { points: 1200, bytes: 9728, complete: true, corrupt: false, aliases: [], exists: false };
+  const collections = ['notes', EVIL].map((name) => ({ name, ...collection }));
+  return { set: SET, qdrant: '1.19.0', bytes: 19456, pin: { by: EVIL, why: EVIL }, collections };
+};
+
+async function runAll() {
+  for (const scenario of [
+    aKeyOfAnEarlierReleaseMovesToTheTab,
+    theReadOnlyKeySeesNoButtons,
+    aDeletedCollectionIsRestoredDespiteAnEarlierTask,
+    replacingNeedsTheNameAndAnUnchangedPlan,
+    aRequestWithoutAnAnswerIsNotRepeated,
+    aVerificationThatIsCutOffIsNoSuccess,
+    aWaitingRecoveryIsDecided,
+    anAlarmOpensItsRunbookSection,
+  ]) {
+    try {
+      await scenario();
+      assertEqual([errors, document.images.length], [[], 0]);
+    } catch (error) {
+      return `${scenario.name}: ${error}`;
+    }
+  }
+  return 'passed';
+}
+
+runAll().then((result) => document.documentElement.setAttribute('data-result', result));

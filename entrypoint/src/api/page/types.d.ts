@@ -1,0 +1,240 @@
+// The responses of the management API as far as the page reads them, and the page's own types. A field is optional if
+// a task of an earlier release omits it.
+
+type Tone = 'ok' | 'warn' | 'bad' | 'busy' | 'hole' | 'none';
+type Child = Node | string | number | false | null | undefined | Child[];
+
+interface Attributes {
+  click?: (event: Event) => void;
+  css?: Record<string, string>;
+  [name: string]: unknown;
+}
+
+/** `GET /v1/overview` */
+interface Overview {
+  now: string;
+  service: string;
+  generation: number | null;
+  unknown?: string;
+  ports?: { http: number; control: number };
+  told_by: { task: string; controller: boolean; ready: boolean; reason: string };
+  alarms: Alarm[];
+  nodes: ClusterNode[];
+  cluster: {
+    wanted_tasks: number | null;
+    paused: { owner: string; reason: string } | null;
+    copies: { wanted: number; active: number };
+    shards: { all: number; incomplete: number };
+    collections: Collection[] | { unknown: string };
+  } | null;
+  plan: { why?: string; dry_run?: boolean; actions?: string[]; withheld?: string | null; waiting_on?: string[] } | null;
+  repair: { running_seconds: number | null; last_seconds: number | null };
+  backups: {
+    kept: { newest: string | null; all?: Backup[] } | null;
+    making: string | null;
+    says: string;
+    verification: string;
+  };
+  restore: string;
+  canary: { last: CanaryRun | null; rests: string | null };
+  events: LogEvent[];
+}
+
+interface Alarm {
+  name: string;
+  severity: string;
+  text: string;
+  meaning: string;
+  action: string;
+}
+
+interface ClusterNode {
+  task: string | null;
+  peer: string | null;
+  zone: string | null;
+  state: string;
+  says: string;
+  ready: boolean;
+  leads: boolean;
+  leaving: boolean;
+  critical: boolean;
+  revision: string | null;
+  qdrant: string | null;
+  room?: { disk_size?: number; disk_free?: number; memory_limit?: number; memory_used?: number; alarms?: string[] };
+}
+
+interface Collection {
+  name: string;
+  unknown?: string;
+  factor?: number;
+  resharding?: boolean;
+  shards?: Shard[];
+  transfers?: { shard: number; from: number | null; to: number | null; moves: boolean }[];
+}
+
+interface Shard {
+  id: number;
+  key?: string | number | null;
+  lost?: boolean;
+  copies: [node: number | null, state?: string][];
+}
+
+interface Backup {
+  id: string;
+  at: number;
+  complete: boolean | null;
+  verified: string | null;
+  bad: boolean;
+  pinned: boolean;
+  going: boolean;
+}
+
+interface CanaryRun {
+  at: string;
+  nodes: number;
+  seconds: number;
+  steps: { name: string; seconds: number; problems: string[] }[];
+}
+
+interface LogEvent {
+  at: string;
+  level: string;
+  event: string;
+  text: string;
+}
+
+/** An entry of `GET /v1/changes` */
+interface Change {
+  at: string;
+  owner: string;
+  credential: string;
+  from: string;
+  what: string;
+}
+
+/** `GET /v1/catalog` */
+interface Catalog {
+  backups: { set: string; restorable: boolean; labels: { state: string } }[];
+}
+
+/** `GET /v1/catalog/{backup}` */
+interface BackupDetails {
+  set: string;
+  qdrant: string;
+  bytes: number;
+  pin: { by: string; why: string } | null;
+  collections: BackedUpCollection[];
+}
+
+interface BackedUpCollection {
+  name: string;
+  points: number | null;
+  bytes: number;
+  complete: boolean;
+  corrupt: boolean;
+  aliases: string[];
+  exists: boolean | null;
+}
+
+/** `GET /v1/backup-requests/{token}` */
+interface BackupProgress {
+  state: 'waiting' | 'running' | 'finished' | 'failed';
+  line: string;
+}
+
+interface ByteCount {
+  done: number;
+  total: number;
+}
+
+/** A line of `POST /v1/verifications` */
+interface VerificationLine {
+  progress?: { bytes: number; total: number };
+  end?: { result: string; line: string };
+}
+
+/** `GET /v1/restores` */
+interface Restores {
+  everything: Recovery | null;
+  job: RestoreJob | null;
+  needs_decision?: string | null;
+  activity?: string;
+  bytes?: ByteCount | null;
+  from_leader?: boolean;
+}
+
+interface Recovery {
+  generation: { number: number };
+  set: string | null;
+  collections: Record<string, 'pending' | { done?: object; failed?: string }>;
+  given_up: string[];
+  finished: boolean;
+  accepted: string | null;
+}
+
+interface RestoreJob {
+  token: string;
+  by: string;
+  set: string;
+  pieces: Record<string, RestorePiece>;
+  state: 'running' | 'naming' | 'finished' | { undoing?: string; failed?: string };
+}
+
+interface RestorePiece {
+  from: string;
+  present?: string;
+  then: 'nothing' | 'name' | 'switch' | { replace: { uuid: string } };
+}
+
+interface DeletedCollection {
+  name: string;
+  points: number | null;
+}
+
+/** `POST /v1/restores` */
+interface RestoreAnswer {
+  job?: RestoreJob;
+  wish?: { lost: string[] };
+  deletes?: DeletedCollection[];
+}
+
+/** What an action would do, shown before the operator confirms it. */
+interface Plan {
+  does: Child[];
+  loses: Child[];
+  /** The label of the button that confirms. */
+  verb: string;
+  /** The name that the operator must type, if the action destroys data. */
+  typed?: string;
+  /** What the operator agrees to. The action runs only if a second dry run gives the same value. */
+  subject?: unknown;
+  run(owner: string): Promise<void> | void;
+}
+
+interface Action {
+  title: string;
+  /** Inputs that the plan depends on. */
+  options?: Child;
+  /** Inputs that only `run` reads. */
+  details?: Child;
+  plan(): Promise<Plan> | Plan;
+}
+
+/** The progress or result of an action. It is stored as JSON. */
+interface Operation {
+  id: string;
+  kind: 'restore' | 'recovery' | 'backup' | 'stream' | 'result';
+  tone: Tone;
+  title: string;
+  lines: string[];
+  running?: boolean;
+  bytes?: ByteCount | null;
+}
+
+interface State {
+  overview: Overview | null;
+  access: string;
+  restores: Restores | null;
+  changes: Change[] | null;
+  changesError: string;
+}
