@@ -97,7 +97,7 @@ function showPlan(plan) {
 
 /** @param {string} message */
 function showProblem(message) {
-  fill('problem', words(message.charAt(0).toUpperCase() + message.slice(1)));
+  fill('problem', message.charAt(0).toUpperCase() + message.slice(1));
   $('retry').hidden = Boolean(pending?.plan);
 }
 

@@ -78,7 +78,8 @@ function operationButtons({ id, kind, title, running }) {
     setOperations(operations.filter((operation) => operation.id !== id));
     $('operations').focus();
   };
-  if (!running) return [button('Dismiss', dismiss, { 'aria-label': `Dismiss: ${title}` })];
+  // A backup runs on without this tab, and its progress may stay unreadable after a rollback.
+  if (!running || kind === 'backup') return [button('Dismiss', dismiss, { 'aria-label': `Dismiss: ${title}` })];
   if (kind === 'restore') return [actionButton('Cancel restore', cancelRestoreAction)];
   if (kind !== 'recovery' || !recoveryNeedsDecision()) return [];
   return [actionButton('Choose a backup', chooseBackupAction), actionButton('Accept the loss', acceptLossAction)];
@@ -97,7 +98,7 @@ function operationCard(operation) {
   return div(
     `card alarm operation ${tone}`,
     div('row', el('h3', null, title), div('buttons end', operationButtons(operation))),
-    lines.filter(Boolean).map((line) => para(words(line))),
+    lines.filter(Boolean).map((line) => para(line)),
     tone === 'busy' && div('spaced', bar),
   );
 }

@@ -135,7 +135,7 @@ async function planRestore(backup, collection, newName) {
     [code(piece.from), `${size} is restored as of ${backupTime(job.set)} into the new collection `, code(name), '.'],
   ];
   if (piece.then !== 'nothing')
-    does.push([code(collection.name), ' then becomes its alias, so clients need no change.']);
+    does.push([code(collection.name), ' then becomes its alias, so reads and writes need no change.']);
   const loses = replaced
     ? [
         deletionText(deletes?.find((deleted) => deleted.name === replaced) ?? { name: replaced, points: null }),
