@@ -67,8 +67,9 @@ function verifyAction({ set, bytes: size }) {
         /** @type {VerificationLine} */
         const { progress, end } = line;
         if (progress) showProgress({ done: progress.bytes, total: progress.total });
-        if (end?.result === 'intact') return { tone: 'ok', title: 'Verification passed', lines: [end.line] };
-        if (end) return { tone: 'bad', title: 'Verification failed', lines: [end.line] };
+        if (end?.result === 'intact')
+          return { tone: 'ok', title: 'Verification passed', lines: [`Backup ${set}: ${end.line}`] };
+        if (end) return { tone: 'bad', title: 'Verification failed', lines: [`Backup ${set}: ${end.line}`] };
       }
       throw new Error(`The connection closed before the result for backup ${set} arrived. Start it again.`);
     });
