@@ -16,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(600);
 const MISSING: &str = "the file is missing";
 
 /// The result of checking all files of a backup.
-#[derive(Debug, Default, serde::Serialize)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Checked {
     /// The number of intact shard files.
     pub good: usize,
@@ -41,6 +41,15 @@ pub(super) struct ListedFile<'a> {
 
 /// Checks all files that the manifest lists.
 pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest) -> Checked {
+    check_through(backup_store, manifest, &mut ReadThrottle::open()).await
+}
+
+/// Like [`check`], but passes every read through `throttle`.
+pub(super) async fn check_through(
+    backup_store: &BackupStore,
+    manifest: &BackupManifest,
+    throttle: &mut ReadThrottle,
+) -> Checked {
     let mut checked = Checked::default();
     for collection in &manifest.collections {
         for file in &collection.files {
@@ -49,7 +58,7 @@ pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest)
                 collection,
                 file,
             };
-            match listed.check(backup_store, &mut ReadThrottle::open()).await {
+            match listed.check(backup_store, throttle).await {
                 Ok((_, None)) => {
                     checked.good += 1;
                     checked.bytes = checked.bytes.saturating_add(file.bytes);

@@ -8,6 +8,17 @@ use crate::backup::archive;
 use crate::store::blocking::NotBegun;
 use crate::store::{Op, StoreError, Stored, Stuck};
 
+/// Why an operator's request about a backup is rejected. Any other error means that the store is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejected {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0}")]
+    Conflict(String),
+}
+
 /// An error of [`super::BackupStore`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -33,6 +33,7 @@
 //! | [`verify`] | verification: rereads files and test-restores them into a temporary Qdrant |
 //! | `sample_points` | samples points of a shard to compare with a test restore |
 //! | [`check_files`] | checks the files of a backup against its manifest |
+//! | [`inventory`] | lists, describes and verifies backups for the commands and the control port |
 //! | [`pin`] | protects a backup from deletion |
 
 pub mod archive;
@@ -43,6 +44,7 @@ pub(crate) mod error;
 pub(crate) mod file;
 pub(crate) mod final_backup;
 pub(crate) mod folder;
+pub(crate) mod inventory;
 pub(crate) mod pin;
 pub(crate) mod prune;
 pub(crate) mod request;

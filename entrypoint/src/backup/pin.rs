@@ -5,12 +5,13 @@
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::catalog::BackupState;
-use planner::backup::folder::{RecordRead, known_backup};
+use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
 use planner::ids::StoreId;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{FORMAT, Pin};
 
+use super::error::Rejected::{Conflict, Invalid, NotFound};
 use super::{BackupStore, now};
 use crate::log::chain;
 use crate::store::Created;
@@ -31,11 +32,13 @@ pub(crate) async fn pinned(
 ) -> Result<String> {
     let backup = request.backup;
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
-        bail!("a pin needs an owner and a reason");
+        bail!(Invalid("a pin needs an owner and a reason".to_owned()));
     }
     ensure_ours(backup_store, ours, backup).await?;
     if backup_store.deletion(backup).await?.is_some() {
-        bail!("backup {backup} is being deleted and can no longer be pinned");
+        bail!(Conflict(format!(
+            "backup {backup} is being deleted and can no longer be pinned"
+        )));
     }
     let pin = Pin {
         format: FORMAT,
@@ -47,10 +50,10 @@ pub(crate) async fn pinned(
     match backup_store.create(&pin).await {
         Ok(Created::Ours) => {}
         Ok(Created::Exists(_)) => {
-            bail!(
-                "backup {backup} is already pinned: {}",
-                describe_stored_pin(backup_store, backup).await
-            );
+            let pin = describe_stored_pin(backup_store, backup).await;
+            bail!(Conflict(format!(
+                "backup {backup} is already pinned: {pin}"
+            )));
         }
         Err(error) if error.is_unclear() => {
             let why = chain(&error);
@@ -60,10 +63,10 @@ pub(crate) async fn pinned(
     }
     match backup_store.deletion(backup).await {
         Ok(None) => Ok(format!("backup {backup} is pinned")),
-        Ok(Some(_)) => Err(anyhow!(
+        Ok(Some(_)) => bail!(Conflict(format!(
             "backup {backup} was marked for deletion while it was being pinned and can no longer be restored; \
              its remaining files are kept until you run `entrypoint backup unpin {backup}`"
-        )),
+        ))),
         Err(why) => Err(anyhow!(
             "backup {backup} is pinned, but the check for a concurrent deletion failed: {why:#}"
         )),
@@ -76,40 +79,54 @@ pub(crate) async fn unpinned(
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<String> {
-    ensure_ours(backup_store, ours, backup).await?;
-    let pin = match backup_store.pin(backup).await {
-        RecordRead::Good(pin) => pin,
-        RecordRead::Absent => bail!("backup {backup} is not pinned"),
-        // Keep an invalid pin: a newer version may have written it.
-        RecordRead::Refused(why) => bail!("{why:#}"),
-        RecordRead::Unread(why) => {
-            bail!("cannot read the pin of backup {backup}: {why:#}");
-        }
-    };
+    let pin = removable(backup_store, ours, backup).await?;
     let removed = backup_store.remove(backup, BackupEntry::Pin).await;
     match removed? {
         true => Ok(format!(
             "backup {backup} is no longer pinned; removed pin: {}",
             describe_pin(&pin)
         )),
-        false => Err(anyhow!("backup {backup} was just unpinned by another user")),
+        false => bail!(Conflict(format!(
+            "backup {backup} was just unpinned by another user"
+        ))),
     }
 }
 
-/// Checks that the backup exists and belongs to this cluster.
-async fn ensure_ours(backup_store: &BackupStore, ours: &StoreId, backup: BackupId) -> Result<()> {
+/// Returns the backup's pin, if [`unpinned`] may remove it.
+pub(super) async fn removable(
+    backup_store: &BackupStore,
+    ours: &StoreId,
+    backup: BackupId,
+) -> Result<Pin> {
+    ensure_ours(backup_store, ours, backup).await?;
+    match backup_store.pin(backup).await {
+        RecordRead::Good(pin) => Ok(pin),
+        RecordRead::Absent => bail!(Conflict(format!("backup {backup} is not pinned"))),
+        // Keep an invalid pin: a newer version may have written it.
+        RecordRead::Refused(why) => bail!(Conflict(format!("{why:#}"))),
+        RecordRead::Unread(why) => bail!("cannot read the pin of backup {backup}: {why:#}"),
+    }
+}
+
+/// Checks that the backup exists and belongs to this cluster, and returns its records.
+pub(super) async fn ensure_ours(
+    backup_store: &BackupStore,
+    ours: &StoreId,
+    backup: BackupId,
+) -> Result<BackupFolder> {
     let backups = backup_store.backups().await?;
     if !backups.contains(&backup) {
-        bail!("there is no backup {backup} in {}", backup_store.describe());
+        let store = backup_store.describe();
+        bail!(NotFound(format!("there is no backup {backup} in {store}")));
     }
     let folder = backup_store.folder(backup).await;
     match known_backup(&folder, ours, "").state {
-        BackupState::Made(_) | BackupState::Unfinished { .. } => Ok(()),
-        BackupState::Bare => Err(anyhow!("backup {backup} is an empty directory")),
-        BackupState::Foreign(why) => Err(anyhow!(
+        BackupState::Made(_) | BackupState::Unfinished { .. } => Ok(folder),
+        BackupState::Bare => bail!(Conflict(format!("backup {backup} is an empty directory"))),
+        BackupState::Foreign(why) => bail!(Conflict(format!(
             "backup {backup} is not a valid backup of this cluster: {why:#}"
-        )),
-        BackupState::Unread(why) => Err(anyhow!("cannot read backup {backup}: {why:#}")),
+        ))),
+        BackupState::Unread(why) => bail!("cannot read backup {backup}: {why:#}"),
     }
 }
 

@@ -13,6 +13,7 @@ use planner::records::backup::{BackupScope, Requester};
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::now;
 use crate::config::{BackupInterval, Config, RepairMode};
@@ -25,29 +26,34 @@ const KEY: MetadataKey<Record> = MetadataKey::request("entrypoint.take");
 const LONGEST_NAME: usize = 200;
 
 /// The body of `POST /v1/backups`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RequestedBackup {
     /// The collection to back up, or `None` for all collections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
     pub collection: Option<CollectionName>,
     /// The name of the requester.
     pub owner: String,
 }
 
 /// A backup request as stored in the cluster metadata.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BackupRequestRecord)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Record {
     /// The record's format version.
     pub format: u32,
     /// Uniquely identifies the request.
+    #[schema(value_type = String)]
     pub token: Token,
     /// The name of the requester.
     pub by: String,
     /// Which collections to back up.
+    #[schema(value_type = serde_json::Value)]
     pub scope: BackupScope,
     /// When the request was made, by the clock of the task that accepted it.
+    #[schema(value_type = String)]
     pub at: Utc,
 }
 

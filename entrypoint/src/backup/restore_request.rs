@@ -4,6 +4,7 @@
 //! An invalid request is rejected immediately and nothing is written. The cluster metadata has no compare-and-set, so
 //! the handler reads its job back and reports a conflict if it finds another one.
 
+mod loss;
 mod on_record;
 mod other_store;
 
@@ -31,7 +32,9 @@ use planner::release::{UNKNOWN, is_older};
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+pub(crate) use self::loss::{Answer, DeletedCollection};
 pub(super) use self::on_record::{accepted, is_running, reading, unfinished};
 use super::catalog::BackupCatalog;
 use super::{BackupStore, RestoreSources, foreign_data, now};
@@ -47,7 +50,8 @@ const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from th
 const MAX_OWNER_BYTES: usize = 200;
 
 /// The body of `DELETE /v1/restores`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = CancelRestore)]
 #[serde(deny_unknown_fields)]
 pub struct CallOff {
     /// The operator who cancels the restore.
@@ -94,13 +98,41 @@ impl Taken {
     }
 }
 
-/// The response of `GET /v1/restores`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The restore records in the cluster metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = RestoreRecords)]
 pub struct Progress {
     /// The disaster recovery that started this generation.
+    #[schema(value_type = Option<Object>)]
     pub everything: Option<RestoreProgress>,
     /// The most recent manual restore.
+    #[schema(value_type = Option<Object>)]
     pub job: Option<RestoreJob>,
+}
+
+/// The response of `GET /v1/restores`. Earlier releases send only the records.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RestoreReport {
+    #[serde(flatten)]
+    pub records: Progress,
+    /// Why disaster recovery is waiting for an operator's decision, if it is.
+    #[serde(default)]
+    pub needs_decision: Option<String>,
+    /// What the restore is doing or waiting for.
+    #[serde(default)]
+    pub activity: String,
+    #[serde(default)]
+    pub bytes: Option<RestoredBytes>,
+    /// Whether the leader answered. If not, the records may be stale and the other fields are empty.
+    #[serde(default)]
+    pub from_leader: bool,
+}
+
+/// The progress of the running restore, over all replicas. The total is an estimate.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RestoredBytes {
+    pub done: u64,
+    pub total: u64,
 }
 
 /// Why a restore request was rejected.
@@ -198,11 +230,17 @@ impl RestoreRequests {
         }
     }
 
-    /// Validates the request and, unless it is a dry run, records it.
+    /// Validates the request and, unless it is a dry run, records it. With `expected_lost`, refuses a request that would
+    /// lose or delete any other collection.
     ///
     /// # Errors
     /// The request is invalid or conflicts with the current state, or the result of the write is unknown.
-    pub async fn take(&self, ask: Ask, here: LocalView) -> Result<Taken, RequestError> {
+    pub async fn take(
+        &self,
+        ask: Ask,
+        here: LocalView,
+        expected_lost: Option<&BTreeSet<CollectionName>>,
+    ) -> Result<Taken, RequestError> {
         let by = owner(&ask.owner)?;
         ask.makes_sense()?;
         if self.dry_run && !ask.dry_run {
@@ -216,12 +254,18 @@ impl RestoreRequests {
         }
         let at =
             now().ok_or_else(|| RequestError::Unread("system time is out of range".to_owned()))?;
+        if !ask.dry_run {
+            // A task that has just joined may not know yet that disaster recovery is in progress.
+            self.catch_up().await?;
+        }
         let everything = metadata::RESTORE.read(&self.qdrant).await?;
         if let Some(record) = everything.filter(|record| !record.finished) {
-            return self.decide(&ask, record, &here, by, at).await;
+            let decision = self.decide(&ask, record, &here, by, at).await?;
+            return self.record_decision(&ask, decision, expected_lost).await;
         }
         if ask.accept_loss {
-            return self.accept_earlier_loss(&ask, &here, by, at).await;
+            let decision = self.accept_earlier_loss(&here, by, at).await?;
+            return self.record_decision(&ask, decision, expected_lost).await;
         }
         if !self.url_recovery {
             return conflict(
@@ -250,6 +294,7 @@ impl RestoreRequests {
             tries: 0,
             state: RestoreJobState::Running,
         };
+        loss::ensure_expected(loss::replaced(&job), expected_lost)?;
         if !ask.dry_run {
             // Reading the store takes time, so check again for a concurrent request.
             self.catch_up().await?;
@@ -297,7 +342,7 @@ impl RestoreRequests {
         here: &LocalView,
         by: String,
         at: Utc,
-    ) -> Result<Taken, RequestError> {
+    ) -> Result<RestoreDecision, RequestError> {
         let beside = ask.collection.is_some() || ask.switch || ask.replace;
         let what = match (ask.backup, ask.accept_loss) {
             (Some(backup), false) if !beside => DecidedRestore::Use(backup),
@@ -380,7 +425,7 @@ impl RestoreRequests {
         if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &decision) {
             return conflict(why);
         }
-        self.record_decision(ask, decision).await
+        Ok(decision)
     }
 
     /// Writes the operator's restore decision to the cluster metadata, unless this is a dry run.
@@ -388,7 +433,9 @@ impl RestoreRequests {
         &self,
         ask: &Ask,
         decision: RestoreDecision,
+        expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<Taken, RequestError> {
+        loss::ensure_expected(&decision.lost, expected_lost)?;
         if !ask.dry_run {
             metadata::RESTORE_DECISION
                 .write(&self.qdrant, &decision)
@@ -401,11 +448,10 @@ impl RestoreRequests {
     /// next backup records them as deleted, so backups without them are no longer skipped.
     async fn accept_earlier_loss(
         &self,
-        ask: &Ask,
         here: &LocalView,
         by: String,
         at: Utc,
-    ) -> Result<Taken, RequestError> {
+    ) -> Result<RestoreDecision, RequestError> {
         self.catch_up().await?;
         let formed = metadata::CLUSTER_IDENTITY.read(&self.qdrant).await?;
         let formed = formed
@@ -416,15 +462,14 @@ impl RestoreRequests {
                 "there is no loss to accept: no disaster recovery is in progress, and no collection is missing from the newest backup",
             );
         }
-        let decision = RestoreDecision {
+        Ok(RestoreDecision {
             format: FORMAT,
             generation: formed.generation,
             by,
             at,
             what: DecidedRestore::AcceptLoss,
             lost,
-        };
-        self.record_decision(ask, decision).await
+        })
     }
 
     /// Cancels the running manual restore.

@@ -18,6 +18,9 @@ pub(crate) struct Cli {
     /// Print the result as JSON.
     #[arg(long, global = true)]
     pub json: bool,
+    /// Send the command to the cluster at this URL, with the API key from QDRANT_API_KEY.
+    #[arg(long, global = true)]
+    pub url: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -2,39 +2,38 @@
 
 use std::time::{Duration, Instant};
 
-use planner::backup::folder::RecordRead;
-use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, BackupPlan};
+use anyhow::{Result, bail};
+use axum::http::{Method, StatusCode};
 
-use anyhow::{Result, bail, ensure};
-use axum::http::Method;
-
-use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
-use super::output::{errln, outln};
+use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
+use super::output::{outln, print_json};
+use super::progress::Progress;
 use crate::backup::BackupStore;
+use crate::backup::inventory::{Inventory, RequestProgress, RequestState};
 use crate::backup::request::{Record, RequestedBackup, what};
-use crate::backup::run::describe_incomplete;
-use crate::config::Config;
 use crate::store;
 
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a new backup plan may stay invisible due to NFS caching, after its backup request has been removed.
-const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
-const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
-                               or `set.given_up` in the leader's log for the reason";
+/// The first release's name for `/v1/backups`, which every release serves.
+const ROUTE: &str = "/v1/sets";
 
 /// Requests a backup and, if `wait` is set, waits for it to finish.
-pub(crate) async fn run(
-    config: &Config,
+pub(super) async fn run(
+    port: &ControlPort,
     request: &RequestedBackup,
     wait: bool,
     json: bool,
 ) -> Result<()> {
+    let route = if port.is_remote() {
+        "/v1/backups"
+    } else {
+        ROUTE
+    };
     // The task that handles the request also reads the cluster metadata twice, so allow more than one commit timeout.
-    let answer = ControlPort(config)
-        .request(Method::POST, "/v1/sets", Some(request), COMMIT * 2)
+    let answer = port
+        .request(Method::POST, route, Some(request), COMMIT * 2)
         .await?;
     let record: Record = parse(answer)?;
     if !json {
@@ -45,140 +44,82 @@ pub(crate) async fn run(
         );
     }
     let made = match wait {
-        true => Some(wait_for_backup(config, &record).await?),
+        true => Some(wait_for_backup(port, &record).await?),
         false => None,
     };
     if json {
-        let backup = made.map(|(backup, _)| backup);
-        outln!(
-            "{:#}",
-            serde_json::json!({"request": record, "set": backup})
-        );
-    } else if let Some((_, line)) = made {
-        outln!("{line}");
+        let backup = made.and_then(|made| made.backup);
+        print_json(&serde_json::json!({"request": record, "set": backup}));
+    } else if let Some(made) = made {
+        outln!("{}", made.line);
     }
     Ok(())
 }
 
-async fn wait_for_backup(config: &Config, record: &Record) -> Result<(BackupId, String)> {
-    let port = ControlPort(config);
-    let backup_store = BackupStore::of(config, store::open(&config.store, &config.aws)?);
-    let end = Instant::now() + WAIT_TIMEOUT;
-    let (mut backup, mut gone, mut last_printed) = (None, None, String::new());
+async fn wait_for_backup(port: &ControlPort, record: &Record) -> Result<RequestProgress> {
+    let inventory = match port {
+        ControlPort::Local(config) => {
+            let store = BackupStore::of(config, store::open(&config.store, &config.aws)?);
+            Some(Inventory::new(config, store))
+        }
+        ControlPort::Remote(_) => None,
+    };
+    let (end, progress) = (Instant::now() + WAIT_TIMEOUT, Progress::new());
+    let mut was_dropped = false;
     loop {
-        // Read the pending request before the backups: the request is removed only after the backup's plan is stored.
-        let waits = port
-            .request(Method::GET, "/v1/sets", EMPTY, COMMIT)
-            .await
-            .and_then(parse::<Option<Record>>);
-        let is_dead =
-            waits.is_ok_and(|waits| waits.is_none_or(|waits| waits.token != record.token));
-        let found = match backup {
-            Some(backup) => Ok(Some(backup)),
-            None => backup_for_request(&backup_store, record).await,
-        };
-        let mut now = match found {
-            Ok(Some(found)) => {
-                backup = Some(found);
-                if let Some(over) = outcome(&backup_store, found).await {
-                    return over.map(|line| (found, line));
-                }
-                format!("Backup {found} is in progress")
+        let answer = match &inventory {
+            Some(inventory) => Ok(read_locally(port, inventory, record).await),
+            None => {
+                let path = format!("/v1/backup-requests/{}?at={}", record.token, record.at);
+                port.request(Method::GET, &path, EMPTY, COMMIT)
+                    .await
+                    .and_then(parse)
             }
-            Ok(None) => {
-                gone = gone.or(Some(Instant::now())).filter(|_| is_dead);
-                if gone.is_some_and(|since: Instant| since.elapsed() > VISIBILITY_DELAY) {
-                    bail!(REQUEST_DROPPED);
+        };
+        let line = match answer {
+            Ok(now) if now.state == RequestState::Finished => return Ok(now),
+            // A backup's records are final. That there is no backup could be the stale view of one task.
+            Ok(now) if now.state == RequestState::Failed => {
+                if now.backup.is_some() || was_dropped || !port.is_remote() {
+                    bail!(now.line);
                 }
+                was_dropped = true;
                 "Waiting for the backup to start".to_owned()
+            }
+            Ok(now) => {
+                was_dropped &= now.backup.is_none();
+                now.line
+            }
+            Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
+                return Err(why.context("stopped waiting, but the backup request remains"));
             }
             Err(why) => format!("{why:#}"),
         };
-        if let Ok(status) = port.status().await
-            && !status.backups.waits.is_empty()
-        {
-            now = format!("{now}; {}", status.backups.waits);
-        }
-        if now != last_printed {
-            errln!("{now}");
-            last_printed = now;
-        }
+        progress.line(&line);
         if Instant::now() > end {
-            bail!("the backup did not finish within 40 minutes; last status: {last_printed}");
+            bail!("the backup did not finish within 40 minutes; last status: {line}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Finds the backup that was planned for this request. The backup's timestamp is never earlier than the request's.
-async fn backup_for_request(
-    backup_store: &BackupStore,
+/// Reads the progress from the store, which works whichever release this task runs.
+async fn read_locally(
+    port: &ControlPort,
+    inventory: &Inventory,
     record: &Record,
-) -> Result<Option<BackupId>> {
-    let backups = backup_store.backups().await?;
-    let later = backups
-        .into_iter()
-        .filter(|backup| backup.time() >= record.at);
-    for backup in later.collect::<Vec<_>>() {
-        match backup_store.plan(backup).await {
-            RecordRead::Good(plan) if is_for(&plan, record) => return Ok(Some(backup)),
-            // The unreadable backup may be the requested one.
-            RecordRead::Unread(why) => bail!("cannot read backup {backup}: {why}"),
-            RecordRead::Good(_) | RecordRead::Refused(_) | RecordRead::Absent => {}
-        }
+) -> RequestProgress {
+    let pending = port.request(Method::GET, ROUTE, EMPTY, COMMIT).await;
+    let is_removed = pending
+        .and_then(parse::<Option<Record>>)
+        .is_ok_and(|pending| pending.is_none_or(|pending| pending.token != record.token));
+    let mut now = inventory
+        .request_progress(&record.token, record.at, is_removed)
+        .await;
+    if !now.is_over()
+        && let Ok(status) = port.status().await
+    {
+        now.explain(&status.backups.waits);
     }
-    Ok(None)
-}
-
-fn is_for(plan: &BackupPlan, record: &Record) -> bool {
-    let asked = plan.asked.as_ref();
-    asked.is_some_and(|asked| asked.token == record.token)
-}
-
-/// Returns the backup's result, or `None` if it is still running or its state cannot be read.
-async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<String>> {
-    let failure = match backup_store.tombstone(backup).await {
-        RecordRead::Good(tombstone) => format!("backup {backup} was abandoned: {}", tombstone.why),
-        RecordRead::Refused(why) => why.to_string(),
-        RecordRead::Unread(_) => return None,
-        RecordRead::Absent => match backup_store.manifest(backup).await {
-            RecordRead::Good(manifest) => return Some(verdict(&manifest)),
-            RecordRead::Refused(why) => why.to_string(),
-            RecordRead::Absent | RecordRead::Unread(_) => return None,
-        },
-    };
-    Some(Err(anyhow::Error::msg(failure)))
-}
-
-/// Summarizes a finished backup. An incomplete one is an error.
-fn verdict(manifest: &BackupManifest) -> Result<String> {
-    let all = &manifest.collections;
-    let files = all.iter().flat_map(|collection| &collection.files);
-    let bytes: u64 = files.map(|file| file.bytes).sum();
-    let line = format!(
-        "{}  {} collections, {bytes} bytes",
-        manifest.backup,
-        all.len()
-    );
-    let lacks = describe_incomplete(manifest);
-    ensure!(lacks.is_empty(), "{line}; incomplete: {}", lacks.join("; "));
-    Ok(line)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup::tests::sample;
-
-    #[test]
-    fn an_incomplete_backup_is_an_error() {
-        let mut manifest = sample::manifest();
-        let why = verdict(&manifest).unwrap_err().to_string();
-        assert!(why.contains("incomplete: collection-0000: "), "{why}");
-        for collection in &mut manifest.collections {
-            collection.complete = true;
-        }
-        let line = verdict(&manifest).unwrap();
-        assert!(line.ends_with("1 collections, 1000 bytes"), "{line}");
-    }
+    now
 }

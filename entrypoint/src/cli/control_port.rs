@@ -1,98 +1,167 @@
-//! The client for this task's control port.
+//! The client for the control port: this task's, or with `--url` that of any task.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, Request, StatusCode};
-use qdrant_api::wire::{Connections, Wire};
+use bytes::Bytes;
+use qdrant_api::wire::{Answer, Connections, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::remote::Remote;
 use crate::config::Config;
 use crate::runtime::status::Status;
 
 /// The timeout for routes that are served from memory. An ECS health check timeout can be as short as two seconds.
-pub(crate) const QUICK: Duration = Duration::from_millis(1500);
+pub(super) const QUICK: Duration = Duration::from_millis(1500);
 /// The timeout for writes through consensus, which may have to wait for an election.
-pub(crate) const COMMIT: Duration = Duration::from_secs(15);
-const LONGEST_BODY: usize = 64 << 20;
+pub(super) const COMMIT: Duration = Duration::from_secs(15);
+/// The timeout for routes that read the records of every backup. The store may be slow.
+pub(super) const CATALOG: Duration = Duration::from_secs(120);
+pub(super) const LONGEST_BODY: usize = 64 << 20;
 
 /// The `body` argument for a request without a body.
-pub(crate) const EMPTY: Option<&()> = None;
+pub(super) const EMPTY: Option<&()> = None;
 
-pub(crate) struct ControlPort<'a>(pub &'a Config);
+pub(super) enum ControlPort {
+    Local(Box<Config>),
+    Remote(Box<Remote>),
+}
 
-impl ControlPort<'_> {
-    /// Returns the status code and body of the response, whether or not it is a success.
-    pub(crate) async fn send(
+/// A response that is not a success.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub(super) struct ErrorResponse {
+    code: StatusCode,
+    text: String,
+}
+
+/// Whether `error` is a response with this status.
+pub(super) fn has_status(error: &anyhow::Error, code: StatusCode) -> bool {
+    error
+        .downcast_ref::<ErrorResponse>()
+        .is_some_and(|response| response.code == code)
+}
+
+impl ControlPort {
+    /// Returns the response once its headers have arrived, whether or not it is a success.
+    async fn open(
         &self,
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
         timeout: Duration,
-    ) -> Result<(StatusCode, String)> {
-        let host = match self.0.bind {
+    ) -> Result<Answer> {
+        let body = body.map(serde_json::to_vec).transpose()?.map(Bytes::from);
+        let config = match self {
+            Self::Local(config) => config,
+            Self::Remote(remote) => return remote.open(&method, path, body, timeout).await,
+        };
+        let host = match config.bind {
             IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(host) if host.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
             host => host,
         };
         let url = format!(
             "http://{}{path}",
-            SocketAddr::new(host, self.0.control_port)
+            SocketAddr::new(host, config.control_port)
         );
         let mut request = Request::builder().method(method).uri(&url);
-        if let Some(key) = &self.0.qdrant.api_key {
+        if let Some(key) = &config.qdrant.api_key {
             request = request.header("api-key", key.expose());
         }
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");
         }
-        let body = body
-            .map(serde_json::to_vec)
-            .transpose()?
-            .unwrap_or_default();
         let wire = Wire::new(Connections::single(), None)?;
-        let answer = wire.send(request.body(body.into())?, timeout).await;
-        let answer = answer.with_context(|| format!("request to {url} failed"))?;
+        let answer = wire
+            .send(request.body(body.unwrap_or_default())?, timeout)
+            .await;
+        answer.with_context(|| format!("request to {url} failed"))
+    }
+
+    /// Returns a successful response with its body unread. Any other is an [`ErrorResponse`].
+    pub(super) async fn stream(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+        timeout: Duration,
+    ) -> Result<Answer> {
+        let answer = self.open(method, path, body, timeout).await?;
         let code = StatusCode::from_u16(answer.code()).unwrap_or(StatusCode::BAD_GATEWAY);
-        let body = answer
-            .whole(LONGEST_BODY)
-            .await
-            .context("cannot read the response")?;
-        let body = body.context("the response is too large")?;
-        Ok((code, String::from_utf8_lossy(&body).into_owned()))
+        if code.is_success() {
+            return Ok(answer);
+        }
+        let text = read(answer).await?;
+        let text = match self {
+            Self::Local(_) => text.trim().to_owned(),
+            Self::Remote(remote) => remote.explain(path, code.as_u16(), &text),
+        };
+        bail!(ErrorResponse { code, text })
     }
 
     /// Returns the body of a successful response. For any other status, the body becomes the error message.
-    pub(crate) async fn request(
+    pub(super) async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
         timeout: Duration,
     ) -> Result<String> {
-        let (code, text) = self.send(method, path, body, timeout).await?;
-        ensure!(code.is_success(), "{}", text.trim());
-        Ok(text)
+        read(self.stream(method, path, body, timeout).await?).await
+    }
+
+    /// Returns only the status of the response.
+    pub(super) async fn probe(&self, path: &str) -> Result<StatusCode> {
+        let answer = self.open(Method::GET, path, EMPTY, QUICK).await?;
+        Ok(StatusCode::from_u16(answer.code())?)
     }
 
     /// Returns a JSON response both as raw text and parsed.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
-        let (code, text) = self.send(Method::GET, path, EMPTY, QUICK).await?;
-        ensure!(code.is_success(), "{path} returned {code}: {}", text.trim());
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
+        let text = self.request(Method::GET, path, EMPTY, QUICK).await;
+        let text = text.map_err(|error| match error.downcast_ref::<ErrorResponse>() {
+            Some(ErrorResponse { code, text }) => anyhow!("{path} returned {code}: {text}"),
+            None => error,
+        })?;
         let parsed = serde_json::from_str(&text)
             .with_context(|| format!("cannot parse the response of {path}"))?;
         Ok((text, parsed))
     }
 
-    pub(crate) async fn status(&self) -> Result<Status> {
+    pub(super) async fn status(&self) -> Result<Status> {
         Ok(self.get("/v1/status").await?.1)
+    }
+
+    pub(super) fn is_remote(&self) -> bool {
+        matches!(self, Self::Remote(_))
+    }
+
+    /// Adds the user's name for the change log to a route that has no body.
+    pub(super) fn with_owner(&self, path: &str) -> String {
+        if !self.is_remote() {
+            return path.to_owned();
+        }
+        let owner: String =
+            url::form_urlencoded::byte_serialize(super::user().as_bytes()).collect();
+        format!("{path}?owner={owner}")
     }
 }
 
+async fn read(answer: Answer) -> Result<String> {
+    let body = answer
+        .whole(LONGEST_BODY)
+        .await
+        .context("cannot read the response")?;
+    let body = body.context("the response is too large")?;
+    Ok(String::from_utf8_lossy(&body).into_owned())
+}
+
 /// Parses a JSON response. The error includes the body.
-pub(crate) fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
+pub(super) fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
     serde_json::from_str(&text).map_err(|error| anyhow!("{text}: {error}"))
 }

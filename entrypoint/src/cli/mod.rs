@@ -4,12 +4,18 @@ mod args;
 mod backup;
 mod backup_create;
 mod backup_table;
+mod backup_verify;
 mod control_port;
+mod events;
 mod output;
 mod plan;
+mod progress;
 mod query;
+mod remote;
 mod restore;
+mod restore_wait;
 mod table;
+mod trust;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -20,7 +26,8 @@ use planner::names::CollectionName;
 
 use self::args::{BackupCommand, Cli, Command};
 use self::control_port::{COMMIT, ControlPort, EMPTY};
-use self::output::{errln, out, outln};
+use self::output::{errln, out, outln, print_json};
+use self::remote::Remote;
 use crate::backup::pin::Wish;
 use crate::backup::request::RequestedBackup;
 use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_markdown};
@@ -43,7 +50,7 @@ pub(crate) enum Next {
 /// Parses and executes the command line. `args` excludes the program name.
 pub(crate) async fn execute(args: Vec<OsString>) -> Next {
     let argv = std::iter::once(OsString::from("entrypoint")).chain(args);
-    let Cli { command, json } = match Cli::try_parse_from(argv) {
+    let Cli { command, json, url } = match Cli::try_parse_from(argv) {
         Ok(cli) => cli,
         Err(error) => {
             // Printing fails only if the output is closed, and then the failure cannot be reported either.
@@ -61,14 +68,16 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
         Command::Restore(_) => ("restore: ", FAILURE),
         _ => ("", FAILURE),
     };
-    dispatch(command, json).await.unwrap_or_else(|error| {
-        if let Some(InvalidConfig(lines)) = error.downcast_ref() {
-            lines.iter().for_each(|line| errln!("entrypoint: {line}"));
-            return Next::Exit(EX_USAGE);
-        }
-        errln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
-        Next::Exit(failure)
-    })
+    dispatch(command, url.as_deref(), json)
+        .await
+        .unwrap_or_else(|error| {
+            if let Some(InvalidConfig(lines)) = error.downcast_ref() {
+                lines.iter().for_each(|line| errln!("entrypoint: {line}"));
+                return Next::Exit(EX_USAGE);
+            }
+            errln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
+            Next::Exit(failure)
+        })
 }
 
 /// Configuration errors, one line each.
@@ -81,7 +90,43 @@ fn config() -> Result<Config, InvalidConfig> {
         .map_err(|errors| InvalidConfig(errors.iter().map(ToString::to_string).collect()))
 }
 
-async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
+/// The client for `url`, which needs none of a task's configuration, or else for this task.
+fn control_port(url: Option<&str>) -> Result<ControlPort, InvalidConfig> {
+    match url.map(Remote::new) {
+        Some(Ok(remote)) => Ok(ControlPort::Remote(Box::new(remote))),
+        Some(Err(why)) => Err(InvalidConfig(vec![format!("{why:#}")])),
+        None => Ok(ControlPort::Local(Box::new(config()?))),
+    }
+}
+
+/// Why the command cannot be used with `--url`, if it cannot.
+fn conflict_with_url(command: &Command) -> Option<&'static str> {
+    Some(match command {
+        Command::Run => "--url needs a command for a running cluster, such as `status`; see --help",
+        Command::Health => {
+            "`health` checks the container that it runs in: remove --url, or use `status`"
+        }
+        Command::CheckConfig { .. } => "`check-config` reads the local environment: remove --url",
+        Command::Alarms { .. } => {
+            "`alarms` lists this program's alarm definitions: remove --url, or use `status` for active alarms"
+        }
+        Command::Completions { .. } => "`completions` needs no cluster: remove --url",
+        Command::Backup {
+            command: BackupCommand::Verify {
+                directory: Some(_), ..
+            },
+        } => {
+            "`backup verify DIRECTORY` reads a local directory: remove either the directory or --url"
+        }
+        _ => return None,
+    })
+}
+
+async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Result<Next> {
+    if let Some(why) = url.and(conflict_with_url(&command)) {
+        anyhow::bail!(InvalidConfig(vec![why.to_owned()]));
+    }
+    let port = || control_port(url);
     let variable = |name: &str| std::env::var_os(name);
     let mut code = 0;
     match command {
@@ -102,12 +147,12 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         // Pass-through mode has no control port, and Qdrant has its own health checks.
         Command::Health
             if passthrough::is_what_pid_one_does(Path::new("/proc/1/cmdline"), variable) => {}
-        Command::Health => query::health(&config()?).await?,
-        Command::Status => query::status(&config()?, json).await?,
-        Command::Peers => query::peers(&config()?, json).await?,
-        Command::Events => query::events(&config()?, json).await?,
-        Command::Plan => query::plan(&config()?, json).await?,
-        Command::Canary => code = query::canary(&config()?, json).await?,
+        Command::Health => query::health(&port()?).await?,
+        Command::Status => query::status(&port()?, json).await?,
+        Command::Peers => query::peers(&port()?, json).await?,
+        Command::Events => events::run(&port()?, json).await?,
+        Command::Plan => query::plan(&port()?, json).await?,
+        Command::Canary => code = query::canary(&port()?, json).await?,
         Command::Alarms { prometheus } => query::alarms(json, prometheus)?,
         Command::Completions { shell } => {
             // Generate the script into a buffer, because clap_complete panics on a write error.
@@ -125,35 +170,36 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
                 reason,
                 seconds: duration.as_secs(),
             };
-            let done = ControlPort(&config()?)
+            let done = port()?
                 .request(Method::POST, "/v1/pause", Some(&request), COMMIT)
                 .await?;
             print_done(&done, json);
         }
         Command::Resume => {
-            let done = ControlPort(&config()?)
-                .request(Method::DELETE, "/v1/pause", EMPTY, COMMIT)
+            let port = port()?;
+            let done = port
+                .request(Method::DELETE, &port.with_owner("/v1/pause"), EMPTY, COMMIT)
                 .await?;
             print_done(&done, json);
         }
-        Command::Backup { command } => code = dispatch_backup(&config()?, command, json).await?,
-        Command::Restore(args) => restore::run(&config()?, args, json).await?,
+        Command::Backup { command } => code = dispatch_backup(&port()?, command, json).await?,
+        Command::Restore(args) => restore::run(&port()?, args, json).await?,
         Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
-        Command::CheckConfig { .. } if json => outln!("{:#}", check_as_json(&config()?)),
+        Command::CheckConfig { .. } if json => print_json(&check_as_json(&config()?)),
         Command::CheckConfig { .. } => out!("{}", render_check(&config()?)),
     }
     Ok(Next::Exit(code))
 }
 
 async fn dispatch_backup(
-    config: &Config,
+    port: &ControlPort,
     command: BackupCommand,
     json: bool,
 ) -> anyhow::Result<u8> {
     match command {
-        BackupCommand::List => backup::list(config, json).await?,
+        BackupCommand::List => backup::list(port, json).await?,
         BackupCommand::Verify { directory, backup } => {
-            return backup::verify(config, directory, backup, json).await;
+            return backup_verify::run(port, directory, backup, json).await;
         }
         BackupCommand::Create {
             collection,
@@ -164,9 +210,9 @@ async fn dispatch_backup(
                 collection: collection.map(CollectionName),
                 owner: owner.unwrap_or_else(user),
             };
-            backup_create::run(config, &request, wait, json).await?;
+            backup_create::run(port, &request, wait, json).await?;
         }
-        BackupCommand::Prune { dry_run: true } => backup::prune(config, json).await?,
+        BackupCommand::Prune { dry_run: true } => backup::prune(port, json).await?,
         BackupCommand::Prune { dry_run: false } => {
             let line = "backup: the controller deletes expired backups automatically; \
                         use `backup prune --dry-run` to list them";
@@ -182,19 +228,9 @@ async fn dispatch_backup(
                 owner: owner.unwrap_or_else(user),
                 reason,
             };
-            let (store, ours) = backup::open(config).await?;
-            print_done(
-                &crate::backup::pin::pinned(&store, &ours, &wish).await?,
-                json,
-            );
+            print_done(&backup::pin(port, &wish).await?, json);
         }
-        BackupCommand::Unpin { backup } => {
-            let (store, ours) = backup::open(config).await?;
-            print_done(
-                &crate::backup::pin::unpinned(&store, &ours, backup).await?,
-                json,
-            );
-        }
+        BackupCommand::Unpin { backup } => print_done(&backup::unpin(port, backup).await?, json),
     }
     Ok(0)
 }

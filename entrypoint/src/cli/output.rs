@@ -1,31 +1,81 @@
-//! Macros for printing a command's output. Unlike the standard macros, they do not panic on a closed pipe (as with `|
-//! head`).
+//! Prints a command's output. Control characters are escaped, because names, reasons and responses could contain terminal
+//! escape sequences. Unlike the standard macros, these do not panic on a closed pipe (as with `| head`).
 
 use std::fmt::Arguments;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 
-/// Like `print!`.
+use serde_json::Value;
+
+/// Like `print!`, for text that has several lines.
 macro_rules! out {
     ($($arg:tt)*) => { $crate::cli::output::to_stdout(format_args!($($arg)*)) };
 }
 
-/// Like `println!`.
+/// Like `println!`, but always prints exactly one line.
 macro_rules! outln {
-    ($($arg:tt)*) => { $crate::cli::output::to_stdout(format_args!("{}\n", format_args!($($arg)*))) };
+    ($($arg:tt)*) => { $crate::cli::output::line_to_stdout(format_args!($($arg)*)) };
 }
 
-/// Like `eprintln!`.
+/// Like `eprintln!`, but always prints exactly one line.
 macro_rules! errln {
-    ($($arg:tt)*) => { $crate::cli::output::to_stderr(format_args!($($arg)*)) };
+    ($($arg:tt)*) => { $crate::cli::output::line_to_stderr(format_args!($($arg)*)) };
 }
 
 pub(super) use {errln, out, outln};
 
+pub(super) fn to_stdout(text: Arguments<'_>) {
+    write(&escaped(&text.to_string()));
+}
+
+pub(super) fn line_to_stdout(line: Arguments<'_>) {
+    write(&(one_line(&line.to_string()) + "\n"));
+}
+
+pub(super) fn line_to_stderr(line: Arguments<'_>) {
+    // Ignore the error: if standard error is not writable, there is nowhere to report it.
+    let _ = writeln!(io::stderr(), "{}", one_line(&line.to_string()));
+}
+
+/// Prints indented JSON.
+pub(super) fn print_json(value: &Value) {
+    out!("{value:#}\n");
+}
+
+/// Prints a word, on a terminal in bold and in this ANSI colour.
+pub(super) fn print_coloured(word: &'static str, colour: u8) {
+    match io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none() {
+        true => write(&format!("\u{1b}[1;{colour}m{word}\u{1b}[0m")),
+        false => write(word),
+    }
+}
+
+/// Makes text safe for a terminal, and joins its lines.
+pub(super) fn one_line(text: &str) -> String {
+    escaped(&text.replace(['\r', '\n'], " "))
+}
+
+/// Escapes control characters, except line feeds and tabs, and the characters that reorder text. The notation is that of
+/// JSON, so JSON output keeps its meaning.
+fn escaped(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for character in text.chars() {
+        let reorders = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match reorders || (character.is_control() && !matches!(character, '\n' | '\t')) {
+            true => safe.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => safe.push(character),
+        }
+    }
+    safe
+}
+
 /// Writes to standard output. After a broken pipe the command continues, so that its exit code still reports the
 /// result. Any other error ends the process, so that a script does not mistake truncated output for a complete result.
-pub(super) fn to_stdout(text: Arguments<'_>) {
+fn write(text: &str) {
     let mut stdout = io::stdout().lock();
-    match stdout.write_fmt(text).and_then(|()| stdout.flush()) {
+    match stdout
+        .write_all(text.as_bytes())
+        .and_then(|()| stdout.flush())
+    {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             errln!("entrypoint: cannot write to standard output: {error}");
             std::process::exit(super::FAILURE.into());
@@ -34,7 +84,16 @@ pub(super) fn to_stdout(text: Arguments<'_>) {
     }
 }
 
-pub(super) fn to_stderr(line: Arguments<'_>) {
-    // Ignore the error: if standard error is not writable, there is nowhere to report it.
-    let _ = writeln!(io::stderr(), "{line}");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaping_leaves_no_control_sequence_and_keeps_the_meaning_of_json() {
+        let hostile = "é\u{1b}[2J\u{9b}0m\u{7f}\u{202e}\r\nx";
+        assert_eq!(one_line(hostile), r"é\u001b[2J\u009b0m\u007f\u202e  x");
+        let json = escaped(&Value::from(hostile).to_string());
+        assert!(!json.contains(char::is_control), "{json}");
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), hostile);
+    }
 }

@@ -1,40 +1,51 @@
-//! The commands that query this task's control port, and `alarms`.
+//! The commands that query the control port, and `alarms`.
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
+use planner::alarms::Severity;
 use serde::de::DeserializeOwned;
 
-use super::control_port::{COMMIT, ControlPort, EMPTY, QUICK};
-use super::output::{out, outln};
+use super::control_port::{COMMIT, ControlPort, EMPTY};
+use super::output::{out, outln, print_coloured};
 use super::plan::{self, Plan};
 use super::table;
 use crate::api::metrics::rules;
 use crate::api::overview::peers::Peers;
-use crate::config::Config;
-use crate::log::recent_events::Line;
 use crate::runtime::status::Outcome;
 use crate::runtime::status::Status;
 
+const RED: u8 = 31;
+const YELLOW: u8 = 33;
+
 /// The container health check, which succeeds while the reconcile loop is running. Quorum loss, an unavailable store or
 /// a busy Qdrant never fail the check, because ECS would kill the unhealthy task and delete its disk.
-pub(crate) async fn health(config: &Config) -> Result<()> {
-    let (code, _) = ControlPort(config)
-        .send(Method::GET, "/livez", EMPTY, QUICK)
-        .await?;
+pub(super) async fn health(port: &ControlPort) -> Result<()> {
+    let code = port.probe("/livez").await?;
     ensure!(code.is_success(), "/livez returned {code}");
     Ok(())
 }
 
-pub(crate) async fn status(config: &Config, json: bool) -> Result<()> {
-    print_route(config, "/v1/status", json, format_status).await
+pub(super) async fn status(port: &ControlPort, json: bool) -> Result<()> {
+    let (text, status) = port.get("/v1/status").await?;
+    match json {
+        true => outln!("{text}"),
+        false => print_status(&status, table::width()),
+    }
+    Ok(())
 }
 
-pub(crate) async fn plan(config: &Config, json: bool) -> Result<()> {
+pub(super) async fn plan(port: &ControlPort, json: bool) -> Result<()> {
     let show = |body: &Option<Plan>, _| plan::render(body.as_ref());
-    print_route(config, "/v1/plan", json, show).await
+    // With `--url` the user cannot choose the task.
+    let path = if port.is_remote() {
+        "/v1/plan?leader=true"
+    } else {
+        "/v1/plan"
+    };
+    print_route(port, path, json, show).await
 }
 
-fn format_status(status: &Status, width: u16) -> String {
+fn print_status(status: &Status, width: u16) {
     let dash = || "-".to_owned();
     let generation = status
         .generation
@@ -80,33 +91,33 @@ fn format_status(status: &Status, width: u16) -> String {
     let rows = rows
         .into_iter()
         .map(|(name, value)| [name.to_owned(), value]);
-    let mut text = table::rows(&[], rows, width);
+    out!("{}", table::rows(&[], rows, width));
     for alarm in &status.raised {
         let entry = alarm.name.entry();
-        text.push_str(&format!(
-            "\n{} {}\n",
-            table::severity(entry.severity),
-            entry.name
-        ));
+        out!("\n");
+        match entry.severity {
+            Severity::Critical => print_coloured("ALARM", RED),
+            Severity::Warning => print_coloured("WARNING", YELLOW),
+        }
+        outln!(" {}", entry.name);
         let more = [
             ("problem", alarm.text.as_str()),
             ("meaning", entry.meaning),
             ("action", entry.action),
         ];
         let more = more.map(|(name, value)| [format!("  {name}"), value.to_owned()]);
-        text.push_str(&table::rows(&[], more, width));
+        out!("{}", table::rows(&[], more, width));
     }
-    text
 }
 
 /// Fetches `path` from the control port and prints the raw JSON, or the text that `show` renders from it.
 async fn print_route<T: DeserializeOwned>(
-    config: &Config,
+    port: &ControlPort,
     path: &str,
     json: bool,
     show: impl FnOnce(&T, u16) -> String,
 ) -> Result<()> {
-    let (text, parsed) = ControlPort(config).get(path).await?;
+    let (text, parsed) = port.get(path).await?;
     match json {
         true => outln!("{text}"),
         false => out!("{}", show(&parsed, table::width())),
@@ -115,7 +126,7 @@ async fn print_route<T: DeserializeOwned>(
 }
 
 /// `entrypoint peers`: the address and readiness of each node.
-pub(crate) async fn peers(config: &Config, json: bool) -> Result<()> {
+pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
     let head = ["zone", "address", "http", "grpc", "ready", "task", "peer"];
     let show = |all: &Peers, width| {
         let dash = || "-".to_owned();
@@ -132,30 +143,18 @@ pub(crate) async fn peers(config: &Config, json: bool) -> Result<()> {
         });
         table::rows(&head, rows, width)
     };
-    print_route(config, "/v1/peers", json, show).await
-}
-
-/// `entrypoint events`: the latest log lines of this task.
-pub(crate) async fn events(config: &Config, json: bool) -> Result<()> {
-    let show = |all: &Vec<Line>, width| {
-        let rows = all.iter().map(|line| {
-            let at = line.at.strftime("%F %T").to_string();
-            [
-                at,
-                line.level.clone(),
-                line.event.clone(),
-                line.text.clone(),
-            ]
-        });
-        table::rows(&["time (UTC)", "level", "event", "text"], rows, width)
-    };
-    print_route(config, "/v1/events", json, show).await
+    print_route(port, "/v1/peers", json, show).await
 }
 
 /// `entrypoint canary`: runs the canary on the leader now. The exit code is 0 if it passed on every node.
-pub(crate) async fn canary(config: &Config, json: bool) -> Result<u8> {
-    let text = ControlPort(config)
-        .request(Method::POST, "/v1/canary", EMPTY, COMMIT * 5)
+pub(super) async fn canary(port: &ControlPort, json: bool) -> Result<u8> {
+    let text = port
+        .request(
+            Method::POST,
+            &port.with_owner("/v1/canary"),
+            EMPTY,
+            COMMIT * 5,
+        )
         .await?;
     let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {
@@ -186,9 +185,9 @@ fn format_canary(outcome: &Outcome, width: u16) -> String {
 }
 
 /// `entrypoint alarms`: lists all defined alarms as a table, as JSON or as Prometheus rules.
-pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
+pub(super) fn alarms(json: bool, prometheus: bool) -> Result<()> {
     match (json, prometheus) {
-        (true, _) => outln!("{}", serde_json::to_string_pretty(&rules::all())?),
+        (true, _) => out!("{}\n", serde_json::to_string_pretty(&rules::all())?),
         (_, true) => out!("{}", rules::prometheus()),
         _ => {
             let all = rules::all();

@@ -1,32 +1,24 @@
-//! `entrypoint restore`: requests a restore from this task, prints what it will do, and optionally waits for it.
+//! `entrypoint restore`: requests a restore through the control port, prints what it will do, and optionally waits for it.
 
-use std::time::Duration;
-
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use axum::http::Method;
 use planner::backup::restore::decision::{DecidedRestore, RestoreDecision};
-use planner::ids::Token;
 use planner::names::CollectionName;
-use planner::records::{
-    CollectionProgress as At, JobCollectionState, NameChange, RestoreJob, RestoreJobState,
-    RestoreProgress,
-};
+use planner::records::{NameChange, RestoreJob, RestoreJobState};
 
 use super::args::{BackupOrLatest, Restore};
-use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
-use super::output::{errln, outln};
-use super::{print_done, user};
-use crate::backup::restore_request::{Ask, CallOff, Progress, Taken};
-use crate::config::Config;
+use super::control_port::{CATALOG, COMMIT, ControlPort, parse};
+use super::output::{outln, print_json};
+use super::{print_done, restore_wait, user};
+use crate::backup::restore_request::{Answer, Ask, CallOff, DeletedCollection, Taken};
 
-const ROUTE: &str = "/v1/restores";
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const ROUTE: &str = "/v1/restores";
 
 /// Requests or cancels a restore. With `--wait` it waits for as long as the restore takes.
-pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()> {
+pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result<()> {
     let owner = args.owner.unwrap_or_else(user);
     if args.cancel {
-        return cancel(config, &CallOff { owner }, json).await;
+        return cancel(port, &CallOff { owner }, json).await;
     }
     let ask = Ask {
         owner,
@@ -43,36 +35,37 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
         newer_qdrant: args.newer_qdrant,
         dry_run: args.dry_run,
     };
-    // Use a long timeout: the task that handles the request reads the metadata of every backup, and the store may be
-    // slow.
-    let taken: Taken = parse(
-        ControlPort(config)
-            .request(Method::POST, ROUTE, Some(&ask), COMMIT * 8)
-            .await?,
-    )?;
-    match &taken {
+    let answer = port
+        .request(Method::POST, ROUTE, Some(&ask), CATALOG)
+        .await?;
+    let answer: Answer = parse(answer)?;
+    match &answer.taken {
         _ if json => {}
         Taken::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
         Taken::Wish(decision) => outln!("{}", describe_decision(decision, ask.dry_run)),
     }
-    let done = match (ask.dry_run, args.wait, &taken) {
-        (true, _, _) => Some("Dry run: nothing was changed".to_owned()),
-        (false, true, Taken::Job(job)) => Some(wait_for_restore(config, Some(&job.token)).await?),
-        (false, true, Taken::Wish(_)) => Some(wait_for_restore(config, None).await?),
-        (false, false, _) => None,
+    if !json {
+        answer
+            .deletes
+            .iter()
+            .for_each(|deleted| outln!("{}", describe_deletion(deleted)));
+    }
+    let done = match (ask.dry_run, args.wait) {
+        (true, _) => Some("Dry run: nothing was changed".to_owned()),
+        (false, true) => Some(restore_wait::wait(port, &answer.taken).await?),
+        (false, false) => None,
     };
     if json {
-        outln!("{:#}", serde_json::json!({"restore": taken, "done": done}));
+        print_json(&serde_json::json!({"restore": answer, "done": done}));
     } else if let Some(line) = done {
         outln!("{line}");
     }
     Ok(())
 }
 
-async fn cancel(config: &Config, by: &CallOff, json: bool) -> Result<()> {
+async fn cancel(port: &ControlPort, by: &CallOff, json: bool) -> Result<()> {
     let job: RestoreJob = parse(
-        ControlPort(config)
-            .request(Method::DELETE, ROUTE, Some(by), COMMIT * 2)
+        port.request(Method::DELETE, ROUTE, Some(by), COMMIT * 2)
             .await?,
     )?;
     let line = match job.state {
@@ -144,76 +137,11 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     lines
 }
 
-/// Waits for a restore and prints its progress. `job` is the token of a manual restore, or `None` for disaster
-/// recovery.
-async fn wait_for_restore(config: &Config, job: Option<&Token>) -> Result<String> {
-    let port = ControlPort(config);
-    let mut last_printed = String::new();
-    loop {
-        let now = match port
-            .request(Method::GET, ROUTE, EMPTY, COMMIT)
-            .await
-            .and_then(parse::<Progress>)
-        {
-            Ok(progress) => {
-                let (line, over) = match job {
-                    Some(token) => job_status(&progress, token),
-                    None => recovery_status(progress.everything.as_ref()),
-                };
-                if let Some(over) = over {
-                    return over.map(|()| line);
-                }
-                let doing = port.status().await.map(|status| status.restore.activity);
-                match doing {
-                    Ok(doing) if !doing.is_empty() => format!("{line}; {doing}"),
-                    _ => line,
-                }
-            }
-            // The task may be busy. The restore continues regardless, so keep polling.
-            Err(why) => format!("{why:#}"),
-        };
-        if now != last_printed {
-            errln!("{now}");
-            last_printed = now;
-        }
-        tokio::time::sleep(PAUSE).await;
+fn describe_deletion(DeletedCollection { name, points }: &DeletedCollection) -> String {
+    match points {
+        Some(points) => format!("Would delete collection {name}, which has about {points} points"),
+        None => format!("Would delete collection {name}, whose points cannot be counted"),
     }
-}
-
-type Outcome = Option<Result<()>>;
-
-fn job_status(progress: &Progress, token: &Token) -> (String, Outcome) {
-    let ours = progress.job.as_ref().filter(|job| job.token == *token);
-    let Some(job) = ours else {
-        let gone = anyhow!("the record of this restore is no longer in Qdrant's cluster metadata");
-        return (String::new(), Some(Err(gone)));
-    };
-    let done = job
-        .pieces
-        .values()
-        .filter(|piece| matches!(piece.at, JobCollectionState::Done { .. }))
-        .count();
-    let line = format!("{done} of {} collections are restored", job.pieces.len());
-    match &job.state {
-        RestoreJobState::Running | RestoreJobState::Naming => (line, None),
-        RestoreJobState::Undoing(why) => (format!("Rolling back the restore: {why}"), None),
-        RestoreJobState::Finished => (line, Some(Ok(()))),
-        RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),
-    }
-}
-
-fn recovery_status(record: Option<&RestoreProgress>) -> (String, Outcome) {
-    let Some(record) = record else {
-        let gone = anyhow!("the record of this restore is no longer in Qdrant's cluster metadata");
-        return (String::new(), Some(Err(gone)));
-    };
-    let all = record.collections.len();
-    let done = record
-        .collections
-        .values()
-        .filter(|at| matches!(at, At::Done { .. }));
-    let line = format!("{} of {all} collections are restored", done.count());
-    (line, record.finished.then_some(Ok(())))
 }
 
 #[cfg(test)]

@@ -1,9 +1,6 @@
-//! Human-readable tables, fitted to the terminal's width. Color is used only on a terminal.
-
-use std::io::IsTerminal;
+//! Human-readable tables, fitted to the terminal's width.
 
 use comfy_table::{ContentArrangement, Table, presets};
-use planner::alarms::Severity;
 
 /// The table width when the output is not a terminal. It is narrow enough for an email or a ticket.
 const DEFAULT_WIDTH: u16 = 120;
@@ -39,21 +36,9 @@ where
     table.trim_fmt() + "\n"
 }
 
-/// Replaces control characters, because user-supplied text could contain terminal escape sequences.
+/// Replaces control characters, which would break the layout.
 fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
-}
-
-/// The label for a severity, in red or yellow on a terminal.
-pub(crate) fn severity(severity: Severity) -> String {
-    let (word, colour) = match severity {
-        Severity::Critical => ("ALARM", 31),
-        Severity::Warning => ("WARNING", 33),
-    };
-    match std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none() {
-        true => format!("\u{1b}[1;{colour}m{word}\u{1b}[0m"),
-        false => word.to_owned(),
-    }
 }
 
 #[cfg(test)]

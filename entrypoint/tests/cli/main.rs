@@ -4,6 +4,7 @@
 
 mod golden;
 mod layers;
+mod remote;
 
 use std::io::{Read, Write};
 use std::process::{Command, Output, Stdio};

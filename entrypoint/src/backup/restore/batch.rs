@@ -193,7 +193,11 @@ impl<R: RestoreRecord> Restore<'_, R> {
     ) -> Outcome<R> {
         let batch = Batch {
             sources,
-            progress: Progress::new(self.context, self.bytes_after(sources)),
+            progress: Progress::new(
+                self.context,
+                self.bytes_outside(sources, true),
+                self.bytes_outside(sources, false),
+            ),
             creations: Semaphore::new(CREATIONS),
             identities: Coalesced::default(),
             survey: Coalesced::default(),
@@ -242,19 +246,18 @@ impl<R: RestoreRecord> Restore<'_, R> {
         outcome
     }
 
-    /// The total size of the collections still to restore after this batch. Counts only those in the manifest of the
-    /// batch's first collection.
-    fn bytes_after(&self, sources: &[Source<'_>]) -> u64 {
+    /// The total size of the collections outside this batch that are restored (`done`), or are still to restore. Counts
+    /// only those in the manifest of the batch's first collection.
+    fn bytes_outside(&self, sources: &[Source<'_>], done: bool) -> u64 {
         let restored = self.record.restored();
         let now: BTreeSet<_> = sources.iter().map(|source| &source.entry.name).collect();
         let entries = sources
             .iter()
             .take(1)
             .flat_map(|source| &source.manifest.collections);
-        let later = entries.filter(|entry| {
-            !now.contains(&entry.name) && restored.get(&entry.name) == Some(&false)
-        });
-        later
+        let outside = entries
+            .filter(|entry| !now.contains(&entry.name) && restored.get(&entry.name) == Some(&done));
+        outside
             .flat_map(|entry| &entry.files)
             .map(|file| file.bytes)
             .sum()

@@ -300,6 +300,22 @@ impl RestoreContext {
             .send_modify(|shared_status| shared_status.status.restore.progress = Some((done, all)));
     }
 
+    /// Publishes the loaded and the total bytes.
+    pub(super) fn show_bytes(&self, bytes: Option<(u64, u64)>) {
+        self.shared_status.send_if_modified(|shared_status| {
+            std::mem::replace(&mut shared_status.status.restore.bytes, bytes) != bytes
+        });
+    }
+
+    /// Publishes why disaster recovery is waiting for an operator's decision.
+    pub(super) fn show_needs_decision(&self, why: Option<String>) {
+        self.shared_status.send_if_modified(|shared_status| {
+            let changed = shared_status.status.restore.needs_decision != why;
+            shared_status.status.restore.needs_decision = why;
+            changed
+        });
+    }
+
     pub(super) fn set_notice(&self, notice: Option<String>) {
         *self.notice.lock().unwrap_or_else(PoisonError::into_inner) = notice;
     }

@@ -64,7 +64,12 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
             record,
             stalled,
         };
-        match R::next(&restore).await {
+        let result = R::next(&restore).await;
+        context.show_needs_decision(match &result {
+            Err(StepError::NeedsDecision(why)) => Some(why.clone()),
+            _ => None,
+        });
+        match result {
             Ok(()) => Ok(()),
             Err(StepError::Corrupt(backup, why)) => {
                 let after = restore.record.after_bad_backup(backup, &why);

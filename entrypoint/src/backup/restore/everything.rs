@@ -23,12 +23,12 @@ use planner::repair::cluster_view::ClusterView;
 
 use super::super::catalog::BackupCatalog;
 use super::super::foreign_data;
-use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::batch::{Outcome, Source};
 use super::context::{BackupLookup, Baseline, ClusterScope, RestoreContext};
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult, transient};
+use super::{PAUSE, STALL_TIMEOUT};
 use crate::events;
 use crate::qdrant::metadata;
 use crate::qdrant::probe_commit;
@@ -75,7 +75,10 @@ impl RestoreRecord for RestoreProgress {
             RestoreStep::Finished => Ok(()),
             RestoreStep::Choose => restore.choose().await,
             RestoreStep::Clear(names) => restore.clear(&names).await,
-            RestoreStep::Collection(..) => restore.next_batch().await,
+            RestoreStep::Collection(..) => {
+                let result = restore.next_batch().await;
+                result.map_err(|error| restore.escalated(error))
+            }
             RestoreStep::Finish(backup) => restore.finish(backup).await,
         }
     }
@@ -106,6 +109,16 @@ impl RestoreRecord for RestoreProgress {
 }
 
 impl Restore<'_, RestoreProgress> {
+    /// Asks for an operator's decision once an error has stalled the restore for [`STALL_TIMEOUT`].
+    fn escalated(&self, error: StepError) -> StepError {
+        match error {
+            StepError::Transient(why) | StepError::Refused(why) if self.stalled > STALL_TIMEOUT => {
+                StepError::NeedsDecision(why)
+            }
+            other => other,
+        }
+    }
+
     /// Applies a pending operator decision, and returns whether one was applied.
     async fn apply_decision(&self) -> StepResult<bool> {
         let decision = metadata::RESTORE_DECISION.read(&self.context.client).await;
@@ -117,11 +130,15 @@ impl Restore<'_, RestoreProgress> {
             DecisionEffect::Nothing => Ok(false),
             DecisionEffect::Refused(why) => {
                 let by = &decision.by;
-                Err(StepError::Transient(format!(
+                Err(StepError::NeedsDecision(format!(
                     "cannot apply the restore request from {by}: {why}"
                 )))
             }
-            DecisionEffect::Accept => self.accept_loss(&decision).await,
+            DecisionEffect::Accept => {
+                // Applying the decision can take a minute.
+                self.context.show_needs_decision(None);
+                self.accept_loss(&decision).await
+            }
             DecisionEffect::Use(backup) => self.use_backup(&decision, backup).await.map(|()| true),
         }
     }
@@ -134,7 +151,7 @@ impl Restore<'_, RestoreProgress> {
             .await?
         {
             BackupLookup::Usable(manifest) => manifest,
-            BackupLookup::Unusable(why) => return Err(StepError::Transient(why)),
+            BackupLookup::Unusable(why) => return Err(StepError::NeedsDecision(why)),
         };
         self.ensure_no_foreign_data().await?;
         let begun = everything::begun(&decision::instead(&self.record), &manifest);
@@ -154,7 +171,8 @@ impl Restore<'_, RestoreProgress> {
             &self.scope.store,
             &context.oldest_qdrant(),
         )
-        .await?;
+        .await
+        .map_err(|error| self.escalated(error.into()))?;
         let (chosen, older) = choose_after_total_loss(catalog.seen(), record);
         let ChosenBackup {
             backup,
@@ -163,21 +181,21 @@ impl Restore<'_, RestoreProgress> {
         } = chosen;
         // An unreadable backup may be the newest one, or may list collections that the others do not have.
         if let Some(why) = catalog.unread() {
-            return Err(StepError::Transient(why));
+            return Err(self.escalated(StepError::Transient(why)));
         }
         if let Some((backup, why)) = skipped.iter().find(|(_, why)| !why.is_settled()) {
-            let mut what = format!("backup {backup} is newer than any restorable backup: {why}");
+            let what = format!("backup {backup} is newer than any restorable backup: {why}");
             if let (SkipReason::Newer(..), Observed::Unknown(why)) = (why, &oldest) {
-                what = format!("{what} ({why})");
+                return Err(self.escalated(StepError::Transient(format!("{what} ({why})"))));
             }
-            return Err(StepError::Transient(what));
+            return Err(StepError::NeedsDecision(what));
         }
         let Some(backup) = backup else {
             let why = match skipped.first() {
                 Some((backup, why)) => format!("the newest is {backup}: {why}"),
                 None => "the store has no backups".to_owned(),
             };
-            return Err(StepError::Transient(format!(
+            return Err(StepError::NeedsDecision(format!(
                 "no backup can be restored: {why}"
             )));
         };
@@ -305,7 +323,7 @@ impl Restore<'_, RestoreProgress> {
         }
         let data = foreign_data::find(&self.context.client, &self.record).await;
         match data.map_err(|error| transient(&error))? {
-            Some(name) => Err(StepError::Transient(format!(
+            Some(name) => Err(StepError::NeedsDecision(format!(
                 "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
             ))),
             None => Ok(()),

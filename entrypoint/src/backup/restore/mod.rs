@@ -176,6 +176,8 @@ impl Restorer {
         self.wait_log.clear();
         self.context.set_notice(None);
         self.context.show("");
+        self.context.show_bytes(None);
+        self.context.show_needs_decision(None);
         self.alarm(None);
     }
 

@@ -11,6 +11,8 @@ use crate::log::chain;
 pub(super) enum StepError {
     /// A transient error that does not count against the backup. The step is retried.
     Transient(String),
+    /// Disaster recovery cannot continue until the cause is fixed or an operator decides. The step is retried.
+    NeedsDecision(String),
     /// Another controller or a client changed the state during the step, so the step's observations are stale.
     Superseded(String),
     /// Qdrant rejects the collection's configuration from the backup.
@@ -25,6 +27,7 @@ impl StepError {
     pub(super) fn into_message(self) -> String {
         match self {
             Self::Transient(why)
+            | Self::NeedsDecision(why)
             | Self::Superseded(why)
             | Self::Refused(why)
             | Self::Corrupt(_, why) => why,

@@ -22,6 +22,8 @@ pub(super) enum Phase {
 
 pub(super) struct Progress<'a> {
     context: &'a RestoreContext,
+    /// The total size of the collections restored before this batch, counting one replica of each shard.
+    earlier: u64,
     /// The total size of the collections to restore after this batch, counting one replica of each shard.
     later: u64,
     state: Mutex<State>,
@@ -38,9 +40,10 @@ struct State {
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(context: &'a RestoreContext, later: u64) -> Self {
+    pub(super) fn new(context: &'a RestoreContext, earlier: u64, later: u64) -> Self {
         Self {
             context,
+            earlier,
             later,
             state: Mutex::default(),
         }
@@ -73,6 +76,10 @@ impl<'a> Progress<'a> {
         if let Some(text) = text {
             self.context.show(&text);
         }
+        let bytes = self.state().bytes(self.earlier, self.later);
+        if bytes.is_some() {
+            self.context.show_bytes(bytes);
+        }
     }
 
     /// Keeps the loaded byte count up to date, by summing the backup bytes that each task has served to its Qdrant.
@@ -104,6 +111,17 @@ impl<'a> Progress<'a> {
 }
 
 impl State {
+    /// The loaded and the total bytes of the whole restore. `None` until the first replica of this batch is loading.
+    fn bytes(&self, earlier: u64, later: u64) -> Option<(u64, u64)> {
+        self.first_load?;
+        let [earlier, later] = [earlier, later].map(|bytes| bytes.saturating_mul(self.replicas));
+        let done = earlier.saturating_add(self.loaded.min(self.total));
+        Some((
+            done,
+            earlier.saturating_add(self.total).saturating_add(later),
+        ))
+    }
+
     /// A status line about the collection that is furthest behind.
     fn describe(&self, later: u64, now: Instant) -> Option<String> {
         let (name, (phase, backup)) = self.phases.iter().min_by_key(|(_, (phase, _))| *phase)?;
@@ -141,6 +159,19 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_bytes_cover_all_batches_and_replicas() {
+        let mut state = State {
+            loaded: 40,
+            total: 30,
+            replicas: 3,
+            ..State::default()
+        };
+        assert_eq!(state.bytes(100, 1000), None);
+        state.first_load = Some(Instant::now());
+        assert_eq!(state.bytes(100, 1000), Some((330, 3330)));
+    }
 
     #[test]
     fn the_time_left_includes_the_collections_to_come() {

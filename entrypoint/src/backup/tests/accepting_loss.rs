@@ -198,7 +198,7 @@ impl Recovery {
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,
         };
-        self.requests.take(ask, here).await
+        self.requests.take(ask, here, None).await
     }
 
     fn stored_request(&self) -> Option<DecidedRestore> {
@@ -234,6 +234,33 @@ async fn a_request_is_not_stored_if_the_cluster_is_empty_or_may_be() {
         assert!(chain(&error).contains(expected), "{error:?}");
         assert_eq!(recovery.stored_request(), None);
     }
+}
+
+#[tokio::test]
+async fn the_status_asks_for_a_decision_only_while_one_would_help() {
+    let (recovery, mut restorer) = Recovery::new(HAS_DATA).await;
+    let needs_decision = || {
+        recovery
+            .status
+            .borrow()
+            .status
+            .restore
+            .needs_decision
+            .clone()
+    };
+    restorer.step().await;
+    assert_eq!(needs_decision(), None, "{}", recovery.activity());
+
+    let mut record = waiting();
+    record.given_up.insert(backup(SET));
+    recovery.put(RESTORE_KEY, &record);
+    recovery.put(DECISION_KEY, &decision(DecidedRestore::Use(backup(SET))));
+    restorer.step().await;
+    assert!(needs_decision().is_some_and(|why| why.contains("is corrupt")));
+
+    recovery.request().await.unwrap();
+    restorer.step().await;
+    assert_eq!(needs_decision(), None);
 }
 
 #[tokio::test]

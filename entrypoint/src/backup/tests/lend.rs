@@ -22,6 +22,7 @@ use super::sample::{self, PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::api::control_port;
 use crate::api::control_port::tests::{config, shared_status, watching};
+use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::backup::restore::loader::ReplicaLoader;
 use crate::backup::restore_request::RestoreRequests;
@@ -59,12 +60,14 @@ impl Port {
         // These tests request no restore, so the restore handler gets a store that does not exist.
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
+        let inventory = Inventory::new(&config(&[]), backup_store.clone());
         let sources = RestoreSources::new(&config(&[]), backup_store);
         let restoring = RestoreRequests::new(&config(&[]), qdrant.clone(), sources.clone());
         let backups = control_port::BackupHandles {
             file_server,
             loader: ReplicaLoader::new(qdrant.clone(), 0, None),
             backup_requests: asking,
+            inventory,
             restore_requests: restoring,
             sources,
             monitoring: watching(&qdrant),

@@ -88,7 +88,7 @@ impl Staging {
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,
         };
-        let taken = self.restoring.take(ask, here).await;
+        let taken = self.restoring.take(ask, here, None).await;
         taken.map(|taken| match taken {
             Taken::Job(job) => job,
             Taken::Wish(wish) => panic!("{wish:?}"),

@@ -1,5 +1,7 @@
 //! Limits how fast backups are read for verification. Reads pause while a backup is running.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch as channel;
@@ -18,6 +20,8 @@ pub(crate) struct ReadThrottle {
     calls: Option<channel::Receiver<Option<BackupCall>>>,
     /// When the next read is allowed.
     next: Instant,
+    /// Counts the bytes read, for a progress report.
+    counter: Option<Arc<AtomicU64>>,
 }
 
 impl ReadThrottle {
@@ -27,6 +31,16 @@ impl ReadThrottle {
         Self {
             calls: None,
             next: Instant::now(),
+            counter: None,
+        }
+    }
+
+    /// A throttle without any limit that adds the bytes read to `counter`.
+    #[must_use]
+    pub(crate) fn counting(counter: Arc<AtomicU64>) -> Self {
+        Self {
+            counter: Some(counter),
+            ..Self::open()
         }
     }
 
@@ -35,12 +49,17 @@ impl ReadThrottle {
     pub(crate) fn slow(calls: channel::Receiver<Option<BackupCall>>) -> Self {
         Self {
             calls: Some(calls),
-            next: Instant::now(),
+            ..Self::open()
         }
     }
 
     /// Accounts for `bytes` read, and waits until reading may continue.
     pub(crate) async fn pass(&mut self, bytes: usize) {
+        if let Some(counter) = &self.counter {
+            counter.fetch_add(bytes as u64, Ordering::Relaxed);
+            // Hashing shares its thread with the reconcile loop.
+            tokio::task::yield_now().await;
+        }
         let Some(calls) = &mut self.calls else { return };
         // A closed channel means that the reconcile loop has stopped, so no backup is running here.
         let _ = calls.wait_for(Option::is_none).await;

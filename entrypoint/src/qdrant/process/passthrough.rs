@@ -28,7 +28,7 @@ const VARIABLES: [&str; 2] = ["QDRANT_URI", "QDRANT_BOOTSTRAP"];
 /// The program names that a command line for the official image uses to start Qdrant.
 const PROGRAMS: [&str; 2] = ["qdrant", "entrypoint.sh"];
 /// Flags that the entrypoint handles itself instead of passing them through.
-const OURS: [&str; 3] = ["-h", "--help", "--json"];
+const OURS: [&str; 4] = ["-h", "--help", "--json", "--url"];
 
 /// An invocation that was meant for Qdrant rather than for the entrypoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +75,8 @@ pub fn detect(
         });
     };
     if first.as_encoded_bytes().starts_with(b"-") {
-        let ours = OURS.iter().any(|flag| first == OsStr::new(flag));
+        let ours = OURS.iter().any(|flag| first == OsStr::new(flag))
+            || first.as_encoded_bytes().starts_with(b"--url=");
         return (!ours).then(|| Passthrough {
             args: args.to_vec(),
             why: Why::Flag(first.clone()),

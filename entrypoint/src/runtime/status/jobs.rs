@@ -120,6 +120,12 @@ pub struct RestoreStatus {
     /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
     pub progress: Option<(usize, usize)>,
+    /// The loaded and the estimated total bytes of the running restore, over all replicas.
+    #[serde(skip)]
+    pub bytes: Option<(u64, u64)>,
+    /// Why disaster recovery is waiting for an operator's decision, if it is.
+    #[serde(skip)]
+    pub needs_decision: Option<String>,
 }
 
 /// The part of the status that the scheduler of backup verifications writes.

@@ -1,0 +1,364 @@
+//! The routes that list, request, pin and verify backups. All but the requests need only the store, so a task serves
+//! them even before it has joined the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use planner::ids::{StoreId, Token};
+use planner::records::backup::ids::BackupId;
+use planner::time::Utc;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use utoipa::{IntoParams, ToSchema};
+
+use super::overview_routes::ForwardQuery;
+use super::restore_routes::{Membership, from_leader, is_leader};
+use super::{Caller, OwnerQuery, Shared};
+use crate::backup::error::Rejected;
+use crate::backup::inventory::{BackupDetails, Catalog, RequestProgress};
+use crate::backup::pin::{Wish, pinned, unpinned};
+use crate::backup::request::{self, Record, RequestedBackup};
+use crate::events;
+use crate::log::chain;
+
+/// How long to wait for Qdrant's collection names. A backup is described without them if Qdrant is slow.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_TOKEN_BYTES: usize = 64;
+
+/// An error response: 4xx if the request is [`Rejected`], otherwise 503.
+pub(super) struct Failure(anyhow::Error);
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self(error)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let code = match self.0.downcast_ref() {
+            Some(Rejected::Invalid(_)) => StatusCode::BAD_REQUEST,
+            Some(Rejected::NotFound(_)) => StatusCode::NOT_FOUND,
+            Some(Rejected::Conflict(_)) => StatusCode::CONFLICT,
+            None => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        (code, format!("{:#}\n", self.0)).into_response()
+    }
+}
+
+fn store_id(shared: &Shared) -> Result<StoreId> {
+    let id = shared.shared_status.borrow().status.store_id.clone();
+    id.context("this task has not read the cluster's identity from the store yet; retry")
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct BackupPath {
+    /// The backup ID.
+    #[param(pattern = "^[0-9]{8}T[0-9]{6}Z$", example = "20261227T051949Z")]
+    backup: String,
+}
+
+impl BackupPath {
+    fn id(&self) -> Result<BackupId> {
+        let why =
+            "invalid backup ID in the path: use an ID from /v1/catalog, such as 20261227T051949Z";
+        let id = self.backup.parse().ok();
+        id.ok_or_else(|| Rejected::Invalid(why.to_owned()).into())
+    }
+}
+
+/// Lists all backups with their state, verification and retention.
+#[utoipa::path(get, path = "/v1/catalog", operation_id = "list_backups", responses(
+    (status = 200, description = "The backups", body = Catalog),
+    (status = 409, description = "Backups are disabled"),
+    (status = 503, description = "The store is unreadable"),
+))]
+pub(super) async fn list(State(shared): State<Shared>) -> Result<Json<Catalog>, Failure> {
+    let ours = store_id(&shared)?;
+    Ok(Json(shared.backups.inventory.list(&ours).await?))
+}
+
+/// Lists the collections of a backup with their points and sizes.
+#[utoipa::path(get, path = "/v1/catalog/{backup}", operation_id = "describe_backup", params(BackupPath), responses(
+    (status = 200, description = "The backup", body = BackupDetails),
+    (status = 404, description = "The backup does not exist"),
+    (status = 409, description = "The backup is unfinished, is being deleted, or belongs to another cluster"),
+    (status = 503, description = "The store is unreadable"),
+))]
+pub(super) async fn details(
+    State(shared): State<Shared>,
+    Path(path): Path<BackupPath>,
+) -> Result<Json<BackupDetails>, Failure> {
+    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let mut details = shared.backups.inventory.details(&ours, backup).await?;
+    match names_in_use(&shared).await {
+        Ok(names) => {
+            for collection in &mut details.collections {
+                collection.exists = Some(names.contains(&collection.name.0));
+            }
+        }
+        Err(why) => tracing::debug!("Cannot list the collections and aliases: {why:#}"),
+    }
+    Ok(Json(details))
+}
+
+async fn names_in_use(shared: &Shared) -> Result<BTreeSet<String>> {
+    let qdrant = shared.qdrant.with_timeout(NAMES_TIMEOUT);
+    let collections = qdrant.collections().await?;
+    let aliases = qdrant.aliases().await?.into_iter();
+    Ok(aliases
+        .map(|alias| alias.alias_name)
+        .chain(collections)
+        .collect())
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PinRequest {
+    owner: String,
+    reason: String,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct PinResult {
+    /// What was done, or would happen.
+    done: String,
+    /// In a dry run, whether retention would delete the backup without its pin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    would_delete: Option<bool>,
+}
+
+/// Protects a backup from deletion until it is unpinned.
+#[utoipa::path(post, path = "/v1/catalog/{backup}/pin", operation_id = "pin_backup", params(BackupPath), request_body = PinRequest, responses(
+    (status = 200, description = "The backup is pinned", body = PinResult),
+    (status = 404, description = "The backup does not exist"),
+    (status = 409, description = "The backup is already pinned, or is being deleted"),
+    (status = 503, description = "The store is unavailable"),
+))]
+pub(super) async fn pin(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Path(path): Path<BackupPath>,
+    Json(PinRequest { owner, reason }): Json<PinRequest>,
+) -> Result<Json<PinResult>, Failure> {
+    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let request = Wish {
+        backup,
+        owner,
+        reason,
+    };
+    let done = pinned(shared.backups.inventory.store(), &ours, &request).await?;
+    let what = format!("pinned backup {backup}: {}", request.reason);
+    caller.record(&request.owner, &what).await;
+    Ok(Json(PinResult {
+        done,
+        would_delete: None,
+    }))
+}
+
+/// Unknown parameters are refused, so that a misspelled `dry_run` does not remove the pin.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct UnpinQuery {
+    /// Your name, recorded with the change.
+    owner: Option<String>,
+    /// Report whether retention would delete the backup, without changing anything.
+    dry_run: Option<bool>,
+}
+
+/// Removes a backup's pin, so that retention applies to it again.
+#[utoipa::path(delete, path = "/v1/catalog/{backup}/pin", operation_id = "unpin_backup", params(BackupPath, UnpinQuery), responses(
+    (status = 200, description = "The pin is removed, or the result of a dry run", body = PinResult),
+    (status = 404, description = "The backup does not exist"),
+    (status = 409, description = "The backup is not pinned"),
+    (status = 503, description = "The store is unavailable"),
+))]
+pub(super) async fn unpin(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Path(path): Path<BackupPath>,
+    Query(query): Query<UnpinQuery>,
+) -> Result<Json<PinResult>, Failure> {
+    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let inventory = &shared.backups.inventory;
+    if query.dry_run == Some(true) {
+        let (would_delete, done) = inventory.without_pin(&ours, backup).await?;
+        return Ok(Json(PinResult {
+            done,
+            would_delete: Some(would_delete),
+        }));
+    }
+    let done = unpinned(inventory.store(), &ours, backup).await?;
+    let owner = query.owner.as_deref().unwrap_or("unknown");
+    caller
+        .record(owner, &format!("unpinned backup {backup}"))
+        .await;
+    Ok(Json(PinResult {
+        done,
+        would_delete: None,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct VerificationRequest {
+    /// The backup to verify. Defaults to all.
+    #[schema(value_type = Option<String>, pattern = "^[0-9]{8}T[0-9]{6}Z$")]
+    backup: Option<BackupId>,
+}
+
+/// Reads and checks the files of one backup or of all.
+///
+/// The response has one JSON object per line: `progress` every second, `verified` for each backup, and finally `end`,
+/// whose `result` is `intact`, `corrupt`, `unreadable` or `nothing_checked`. A response without `end` was cut off.
+/// The verification stops when the client disconnects.
+#[utoipa::path(post, path = "/v1/verifications", operation_id = "verify_backups", params(OwnerQuery), request_body = VerificationRequest, responses(
+    (status = 200, description = "The progress and the results", content_type = "application/x-ndjson", body = String),
+    (status = 404, description = "The backup does not exist"),
+    (status = 409, description = "This task is already running a verification"),
+    (status = 503, description = "The store is unreadable"),
+))]
+pub(super) async fn verify(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Query(by): Query<OwnerQuery>,
+    Json(request): Json<VerificationRequest>,
+) -> Result<Response, Failure> {
+    let verification = shared
+        .backups
+        .inventory
+        .verification(request.backup)
+        .await?;
+    let what = match request.backup {
+        Some(backup) => format!("started a verification of backup {backup}"),
+        None => "started a verification of all backups".to_owned(),
+    };
+    caller.record(by.name(), &what).await;
+    // Unbounded, so that a slow client never blocks the reads: there is one short report per second and per backup.
+    let (sender, mut reports) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        tokio::select! {
+            // Sending fails only if the client has left, which the other branch handles.
+            () = verification.run(|report| drop(sender.send(report))) => {}
+            () = sender.closed() => {}
+        }
+    });
+    let lines = futures::stream::poll_fn(move |context| {
+        let report = std::task::ready!(reports.poll_recv(context));
+        report
+            .map(|report| serde_json::to_string(&report).map(|line| line + "\n"))
+            .into()
+    });
+    Ok((
+        [(CONTENT_TYPE, "application/x-ndjson")],
+        Body::from_stream(lines),
+    )
+        .into_response())
+}
+
+/// Requests a backup now.
+#[utoipa::path(post, path = "/v1/backups", request_body = RequestedBackup, responses(
+    (status = 202, description = "The request is recorded", body = Record),
+    (status = 404, description = "The collection does not exist"),
+    (status = 409, description = "Backups are disabled or paused, there is no collection, or another request is pending"),
+    (status = 503, description = "The cluster metadata is unavailable"),
+))]
+pub(super) async fn request_backup(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Json(requested): Json<RequestedBackup>,
+) -> Response {
+    let membership = Membership::of(&shared);
+    match shared.backups.backup_requests.take(requested).await {
+        Ok(record) => {
+            let (by, token, what) = (&record.by, &record.token, request::what(&record.scope));
+            tracing::info!(event = events::BACKUP_ASKED, %token, "{by} requested {what}");
+            caller.record(by, &format!("requested {what}")).await;
+            (StatusCode::ACCEPTED, Json(record)).into_response()
+        }
+        Err(error) => membership.error(error.code(), &chain(&error)),
+    }
+}
+
+/// Shows the backup request that has not started yet.
+#[utoipa::path(get, path = "/v1/backups", responses(
+    (status = 200, description = "The request, or null", body = Option<Record>),
+    (status = 409, description = "The stored request is invalid"),
+    (status = 503, description = "The cluster metadata is unavailable"),
+))]
+pub(super) async fn requested_backup(State(shared): State<Shared>) -> Response {
+    match shared.backups.backup_requests.waiting().await {
+        Ok(record) => Json(record).into_response(),
+        Err(error) => Membership::of(&shared).error(error.code(), &chain(&error)),
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct RequestTime {
+    /// The request's `at`.
+    #[param(value_type = String, example = "2026-12-27T05:19:49Z")]
+    at: Utc,
+}
+
+/// Shows the progress of a backup request.
+#[utoipa::path(get, path = "/v1/backup-requests/{token}", params(
+    ("token" = String, Path, description = "The request's `token`", pattern = "^[0-9A-Za-z]{1,64}$"),
+    RequestTime,
+    ForwardQuery,
+), responses((status = 200, description = "The progress", body = RequestProgress)))]
+pub(super) async fn request_progress(
+    State(shared): State<Shared>,
+    Path(token): Path<String>,
+    Query(RequestTime { at }): Query<RequestTime>,
+    Query(query): Query<ForwardQuery>,
+) -> Result<Json<RequestProgress>, Failure> {
+    if token.len() > MAX_TOKEN_BYTES || !token.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        let why = "invalid token in the path: use the token that POST /v1/backups returned";
+        return Err(Failure(Rejected::Invalid(why.to_owned()).into()));
+    }
+    let path = format!("/v1/backup-requests/{token}?at={at}&own=true");
+    if !query.own
+        && let Some(progress) = from_leader(&shared, &path).await
+    {
+        return Ok(Json(progress));
+    }
+    let token = Token(token);
+    // A follower may not have applied the request yet, so only the leader concludes that it was removed.
+    let is_removed = is_leader(&shared) && {
+        let pending = shared.backups.backup_requests.waiting().await;
+        pending.is_ok_and(|pending| pending.is_none_or(|pending| pending.token != token))
+    };
+    let mut progress = shared
+        .backups
+        .inventory
+        .request_progress(&token, at, is_removed)
+        .await;
+    progress.explain(&shared.shared_status.borrow().status.backups.waits);
+    Ok(Json(progress))
+}
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(
+    list,
+    details,
+    pin,
+    unpin,
+    verify,
+    request_backup,
+    requested_backup,
+    request_progress
+))]
+pub(super) struct Api;
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,283 @@
+//! The routes that start, cancel and show restores. Any member writes a request to the cluster metadata itself. Only
+//! the leader knows the progress.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::header::RETRY_AFTER;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use planner::backup::restore::decision::DecidedRestore;
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
+use planner::records::{NameChange, RestoreJob};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
+use super::{Caller, Shared};
+use crate::backup::restore_request::{
+    Answer, Ask, CallOff, DeletedCollection, LocalView, RequestError, RestoreReport, RestoredBytes,
+    Taken,
+};
+use crate::events;
+use crate::log::chain;
+
+/// The body of `POST /v1/restores`. The fields are the flags of `entrypoint restore`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StartRestore {
+    owner: String,
+    /// The backup. Defaults to the newest one that has the requested collections.
+    #[schema(value_type = Option<String>, pattern = "^[0-9]{8}T[0-9]{6}Z$")]
+    set: Option<BackupId>,
+    /// Another cluster's store: a directory, or `s3://bucket/prefix`.
+    from: Option<String>,
+    /// The collection to restore. Defaults to all.
+    collection: Option<String>,
+    /// The name of the restored collection.
+    #[serde(rename = "as")]
+    new_name: Option<String>,
+    /// Move the existing collection's aliases to the restored one.
+    #[serde(default)]
+    switch: bool,
+    /// Delete the existing collections, and make their names aliases of the restored ones.
+    #[serde(default)]
+    replace: bool,
+    /// Accept the loss of collections that cannot be restored, and serve the rest.
+    #[serde(default)]
+    accept_loss: bool,
+    /// Allow a backup from a newer Qdrant version.
+    #[serde(default)]
+    newer_qdrant: bool,
+    #[serde(default)]
+    dry_run: bool,
+    /// The names in `deletes` and `wish.lost` of the dry run. The request is refused if it would lose any other.
+    #[schema(value_type = Option<Vec<String>>)]
+    expected_lost: Option<BTreeSet<CollectionName>>,
+}
+
+/// The record that the request wrote, or would write: either `job` or `wish`.
+#[derive(ToSchema)]
+#[expect(
+    dead_code,
+    reason = "describes `Answer`, whose records are types of the planner"
+)]
+struct StartedRestore {
+    /// A manual restore.
+    #[schema(value_type = Option<Object>)]
+    job: Option<Value>,
+    /// A decision to use a backup for disaster recovery, or to accept a loss. `lost` lists the lost collections.
+    #[schema(value_type = Option<Object>)]
+    wish: Option<Value>,
+    /// In a dry run, the collections that would be deleted, if there are any.
+    deletes: Option<Vec<DeletedCollection>>,
+}
+
+/// Starts a restore, or decides a disaster recovery that is waiting.
+#[utoipa::path(post, path = "/v1/restores", operation_id = "start_restore", request_body = StartRestore, responses(
+    (status = 200, description = "The result of a dry run", body = StartedRestore),
+    (status = 202, description = "The request is recorded", body = StartedRestore),
+    (status = 404, description = "The backup or collection does not exist"),
+    (status = 409, description = "The request conflicts with the cluster's state, or would lose more than expected"),
+    (status = 503, description = "The store or the cluster metadata is unavailable"),
+))]
+pub(super) async fn start(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Json(body): Json<StartRestore>,
+) -> Response {
+    let (owner, dry_run) = (body.owner.clone(), body.dry_run);
+    let ask = Ask {
+        owner: body.owner,
+        backup: body.set,
+        from: body.from,
+        collection: body.collection.map(CollectionName),
+        new_name: body.new_name.map(CollectionName),
+        switch: body.switch,
+        replace: body.replace,
+        accept_loss: body.accept_loss,
+        newer_qdrant: body.newer_qdrant,
+        dry_run,
+    };
+    let here = {
+        let status = &shared.shared_status.borrow().status;
+        LocalView {
+            store: status.store_id.clone(),
+            oldest_qdrant: status.oldest_qdrant.clone(),
+            outdated_member: status.outdated_member.clone(),
+        }
+    };
+    let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
+    let taken = match requests.take(ask, here, body.expected_lost.as_ref()).await {
+        Ok(taken) => taken,
+        Err(error) => return refused(&membership, &error),
+    };
+    if dry_run {
+        return match requests.deletes(&taken).await {
+            Ok(deletes) => Json(Answer { taken, deletes }).into_response(),
+            Err(error) => refused(&membership, &error),
+        };
+    }
+    tracing::info!(event = events::RESTORE_ASKED, "{}", taken.summary());
+    caller.record(&owner, &describe(&taken)).await;
+    (StatusCode::ACCEPTED, Json(taken)).into_response()
+}
+
+/// Describes an accepted request for the change log.
+fn describe(taken: &Taken) -> String {
+    let decision = match taken {
+        Taken::Job(job) => return describe_job(job),
+        Taken::Wish(decision) => decision,
+    };
+    let lost: Vec<_> = decision.lost.iter().map(ToString::to_string).collect();
+    let what = match decision.what {
+        DecidedRestore::Use(backup) => format!("chose backup {backup} for disaster recovery"),
+        DecidedRestore::AcceptLoss => "accepted data loss".to_owned(),
+    };
+    match lost.is_empty() {
+        true => what,
+        false => format!("{what}; lost collections: {}", lost.join(", ")),
+    }
+}
+
+fn describe_job(job: &RestoreJob) -> String {
+    let pieces = job.pieces.iter().map(|(name, piece)| match piece.then {
+        NameChange::Nothing => format!("{} as {name}", piece.from),
+        NameChange::Name => piece.subject().to_string(),
+        NameChange::Switch => format!("{} as {name} (switching its aliases)", piece.subject()),
+        NameChange::Replace { .. } => format!("{} (replacing it)", piece.subject()),
+    });
+    format!(
+        "requested a restore from backup {}{}: {}",
+        job.backup,
+        job.in_store(),
+        pieces.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// Cancels the running manual restore, and deletes the collections that it has created.
+#[utoipa::path(delete, path = "/v1/restores", operation_id = "cancel_restore", request_body = CallOff, responses(
+    (status = 202, description = "The job, which is being rolled back", body = Object),
+    (status = 404, description = "No manual restore is running"),
+    (status = 409, description = "A concurrent update overwrote the cancellation"),
+    (status = 503, description = "The cluster metadata is unavailable"),
+))]
+pub(super) async fn cancel(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Json(by): Json<CallOff>,
+) -> Response {
+    let membership = Membership::of(&shared);
+    match shared.backups.restore_requests.call_off(&by.owner).await {
+        Ok(job) => {
+            tracing::info!(
+                event = events::RESTORE_ASKED,
+                "Restore cancelled by {}",
+                by.owner
+            );
+            let what = format!("cancelled the restore from backup {}", job.backup);
+            caller.record(&by.owner, &what).await;
+            (StatusCode::ACCEPTED, Json(job)).into_response()
+        }
+        Err(error) => refused(&membership, &error),
+    }
+}
+
+/// Shows disaster recovery and the latest manual restore.
+#[utoipa::path(get, path = "/v1/restores", operation_id = "restore_progress", params(ForwardQuery), responses(
+    (status = 200, description = "The records and the progress", body = RestoreReport),
+    (status = 409, description = "The restore record is invalid"),
+    (status = 503, description = "The cluster metadata is unavailable"),
+))]
+pub(super) async fn progress(
+    State(shared): State<Shared>,
+    Query(query): Query<ForwardQuery>,
+) -> Response {
+    if !query.own
+        && let Some(report) = from_leader::<RestoreReport>(&shared, "/v1/restores?own=true").await
+    {
+        return Json(report).into_response();
+    }
+    let records = match shared.backups.restore_requests.progress().await {
+        Ok(records) => records,
+        Err(error) => return refused(&Membership::of(&shared), &error),
+    };
+    let recovering = records.everything.as_ref().is_some_and(|it| !it.finished);
+    let running = recovering || records.job.as_ref().is_some_and(|job| !job.is_over());
+    let restore = shared.shared_status.borrow().status.restore.clone();
+    let bytes = restore.bytes.filter(|_| running);
+    Json(RestoreReport {
+        records,
+        needs_decision: restore.needs_decision.filter(|_| recovering),
+        activity: restore.activity,
+        bytes: bytes.map(|(done, total)| RestoredBytes { done, total }),
+        from_leader: is_leader(&shared),
+    })
+    .into_response()
+}
+
+fn refused(membership: &Membership, error: &RequestError) -> Response {
+    membership.error(error.code(), &chain(error))
+}
+
+pub(super) fn is_leader(shared: &Shared) -> bool {
+    let status = &shared.shared_status.borrow().status;
+    let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
+    leader.is_some() && leader == status.peer_id
+}
+
+/// The leader's answer to a GET request. `None` if this task has to answer itself: it is the leader, or the leader is
+/// unknown, unreachable or of a release that lacks the route.
+pub(super) async fn from_leader<T: serde::de::DeserializeOwned>(
+    shared: &Shared,
+    path: &str,
+) -> Option<T> {
+    let answer = forward_to_leader(shared, Method::GET, path, FORWARD_TIMEOUT).await?;
+    let parsed = answer.and_then(|(code, body)| {
+        anyhow::ensure!(code.is_success(), "it returned {code}");
+        Ok(serde_json::from_value(body)?)
+    });
+    parsed
+        .inspect_err(|why| tracing::debug!("Cannot get {path} from the leader: {why:#}"))
+        .ok()
+}
+
+/// Whether this task was a cluster member when a request arrived.
+pub(super) enum Membership {
+    Member,
+    /// Holds what the task is waiting for.
+    Outside(String),
+}
+
+impl Membership {
+    pub(super) fn of(shared: &Shared) -> Self {
+        let status = &shared.shared_status.borrow().status;
+        match status.role {
+            Some(_) => Self::Member,
+            None => Self::Outside(status.reason.clone()),
+        }
+    }
+
+    /// An error response. A task outside the cluster cannot have changed anything, so it asks the client to retry.
+    pub(super) fn error(&self, code: StatusCode, why: &str) -> Response {
+        match self {
+            Self::Outside(reason) if code == StatusCode::SERVICE_UNAVAILABLE => {
+                let line = format!(
+                    "this task is not a cluster member at the moment ({reason}); retry, so that another task answers: {why}\n"
+                );
+                (code, [(RETRY_AFTER, "1")], line).into_response()
+            }
+            _ => (code, format!("{why}\n")).into_response(),
+        }
+    }
+}
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(start, cancel, progress))]
+pub(super) struct Api;
+
+#[cfg(test)]
+mod tests;

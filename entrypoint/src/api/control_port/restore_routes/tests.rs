@@ -1,0 +1,209 @@
+//! Tests the restore routes over HTTP, on tasks that are not ready.
+
+use std::time::Instant;
+
+use axum::Router;
+use axum::routing::get;
+use planner::backup::restore::decision::DECISION_KEY;
+use planner::ids::PeerId;
+use planner::records::{JOB_KEY, RESTORE_KEY};
+use qdrant_api::Client;
+use serde_json::json;
+
+use super::*;
+use crate::api::control_port::catalog_routes::tests::{BACKUP, Task};
+use crate::api::control_port::tests::Keys;
+use crate::runtime::status::{Peer, Raft};
+
+const START: &str = "POST /v1/restores";
+
+/// A mock Qdrant with cluster metadata and the collection `notes`, which has 120 points.
+async fn qdrant() -> (Client, Keys) {
+    let keys = Keys::default();
+    let result = |value: Value| Json(json!({"result": value, "status": "ok", "time": 0.0}));
+    let fixed =
+        move |value: Value| axum::routing::any(move || std::future::ready(result(value.clone())));
+    type Key = axum::extract::Path<String>;
+    let read = move |State(keys): State<Keys>, key: Key| async move {
+        result(
+            keys.lock()
+                .unwrap()
+                .get(&key.0)
+                .cloned()
+                .unwrap_or_default(),
+        )
+    };
+    let write = move |State(keys): State<Keys>, key: Key, Json(value): Json<Value>| async move {
+        keys.lock().unwrap().insert(key.0, value);
+        result(json!(true))
+    };
+    let telemetry =
+        json!({"collections": {"collections": [{"id": "notes", "config": {"uuid": "u"}}]}});
+    let router = Router::new()
+        .route(
+            "/collections",
+            fixed(json!({"collections": [{"name": "notes"}]})),
+        )
+        .route(
+            "/collections/notes/points/count",
+            fixed(json!({"count": 120})),
+        )
+        .route("/telemetry", fixed(telemetry))
+        .route("/aliases", fixed(json!({"aliases": []})))
+        .route("/cluster/metadata/keys/{key}", get(read).put(write))
+        .with_state(keys.clone());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = listener.local_addr().unwrap().try_into().unwrap();
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    (
+        Client::new(at, None, std::time::Duration::from_secs(5)).unwrap(),
+        keys,
+    )
+}
+
+/// Records a disaster recovery that has not restored `notes` yet.
+fn begin_recovery(keys: &Keys) {
+    let record = json!({"format": 1, "generation": {"number": 2, "token": "t"}, "set": BACKUP,
+        "collections": {"notes": "pending"}});
+    keys.lock().unwrap().insert(RESTORE_KEY.to_owned(), record);
+}
+
+/// Makes the task a member whose leader is peer 1.
+fn join(task: &Task, peer: u64) {
+    task.status.send_modify(|shared| {
+        let (status, leader) = (&mut shared.status, PeerId(1));
+        (status.peer_id, status.role) = (Some(PeerId(peer)), Some("any".to_owned()));
+        status.peers = vec![Peer {
+            id: leader,
+            uri: "http://127.0.0.1:6335".to_owned(),
+        }];
+        status.seen.raft = Some(Raft {
+            term: 1,
+            commit: 9,
+            committed: Instant::now(),
+            pending: 0,
+            leader: Some(leader),
+            failing: 0,
+        });
+    });
+}
+
+#[tokio::test]
+async fn a_replacement_deletes_only_what_its_dry_run_listed() {
+    let (qdrant, keys) = qdrant().await;
+    let task = Task::start(qdrant, 1).await;
+    let replace = |field: &str, value: Value| json!({"owner": "ann", "set": BACKUP, "replace": true, field: value});
+    let (code, dry_run) = task.send(START, replace("dry_run", json!(true))).await;
+    assert_eq!(
+        (code, &dry_run["deletes"]),
+        (200, &json!([{"name": "notes", "points": 120}])),
+        "{dry_run}"
+    );
+    assert!(serde_json::from_value::<Answer>(dry_run).is_ok());
+    assert_eq!(
+        task.send(START, replace("dryrun", json!(true))).await.0,
+        422
+    );
+    assert_eq!(
+        task.send(START, replace("expected_lost", json!([])))
+            .await
+            .0,
+        409
+    );
+    assert!(!keys.lock().unwrap().contains_key(JOB_KEY));
+
+    let (code, started) = task
+        .send(START, replace("expected_lost", json!(["notes"])))
+        .await;
+    assert_eq!(code, 202, "{started}");
+    assert_eq!(
+        started,
+        json!({"job": task.get("/v1/restores").await["job"]})
+    );
+    assert_eq!(
+        task.send("DELETE /v1/restores", json!({"owner": "bob"}))
+            .await
+            .0,
+        202
+    );
+    assert_eq!(
+        task.changes().await,
+        [
+            format!("bob cancelled the restore from backup {BACKUP}"),
+            format!("ann requested a restore from backup {BACKUP}: notes (replacing it)"),
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
+    let (qdrant, keys) = qdrant().await;
+    begin_recovery(&keys);
+    let task = Task::start(qdrant, 1).await;
+    let accept =
+        |field: &str, value: Value| json!({"owner": "ann", "accept_loss": true, field: value});
+    let (_, dry_run) = task.send(START, accept("dry_run", json!(true))).await;
+    assert_eq!(dry_run["wish"]["lost"], json!(["notes"]), "{dry_run}");
+    assert_eq!(dry_run["deletes"][0]["name"], "notes");
+    let (code, why) = task
+        .send(START, accept("expected_lost", json!(["other"])))
+        .await;
+    assert!(
+        code == 409 && why.to_string().contains("also lose notes"),
+        "{code} {why}"
+    );
+    assert!(!keys.lock().unwrap().contains_key(DECISION_KEY));
+    assert_eq!(
+        task.send(START, accept("expected_lost", json!(["notes", "other"])))
+            .await
+            .0,
+        202
+    );
+    assert_eq!(
+        task.changes().await,
+        ["ann accepted data loss; lost collections: notes"]
+    );
+}
+
+#[tokio::test]
+async fn a_follower_reports_the_leaders_progress_or_else_its_own_records() {
+    let (client, keys) = qdrant().await;
+    begin_recovery(&keys);
+    let leader = Task::start(client, 1).await;
+    join(&leader, 1);
+    leader.status.send_modify(|shared| {
+        shared.status.restore.needs_decision = Some("no backup can be restored".to_owned());
+        shared.status.restore.bytes = Some((1, 3));
+    });
+    let port = leader.base.rsplit_once(':').unwrap().1.parse().unwrap();
+    let follower = Task::start(qdrant().await.0, port).await;
+    join(&follower, 2);
+    let report = follower.get("/v1/restores").await;
+    assert_eq!(report["needs_decision"], "no backup can be restored");
+    assert_eq!(report["bytes"], json!({"done": 1, "total": 3}));
+    assert_eq!(
+        (&report["from_leader"], &report["everything"]["finished"]),
+        (&json!(true), &json!(false))
+    );
+
+    let cut_off = Task::start(qdrant().await.0, 1).await;
+    join(&cut_off, 2);
+    assert_eq!(cut_off.get("/v1/restores").await["from_leader"], false);
+}
+
+#[tokio::test]
+async fn only_a_task_outside_the_cluster_asks_the_client_to_retry() {
+    let task = Task::without_qdrant(1).await;
+    let ask = || task.send(START, json!({"owner": "ann"}));
+    let (code, why) = ask().await;
+    assert!(
+        code == 503 && why.to_string().contains("not a cluster member"),
+        "{code} {why}"
+    );
+    join(&task, 2);
+    let (code, why) = ask().await;
+    assert!(
+        code == 503 && !why.to_string().contains("retry"),
+        "{code} {why}"
+    );
+}

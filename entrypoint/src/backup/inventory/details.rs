@@ -1,0 +1,118 @@
+//! Describes the collections of one backup.
+
+use anyhow::{Result, bail};
+use planner::backup::folder::{RecordRead, known_backup};
+use planner::ids::StoreId;
+use planner::names::CollectionName;
+use planner::records::backup::CollectionEntry;
+use planner::records::backup::ids::BackupId;
+use planner::time::Utc;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Inventory;
+use crate::backup::error::Rejected;
+use crate::backup::pin::ensure_ours;
+
+/// The response of `GET /v1/catalog/{backup}`.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct BackupDetails {
+    #[serde(rename = "set")]
+    #[schema(value_type = String)]
+    backup: BackupId,
+    #[schema(value_type = String)]
+    started: Utc,
+    #[schema(value_type = String)]
+    ended: Utc,
+    /// The Qdrant version that created the backup.
+    qdrant: String,
+    bytes: u64,
+    pin: Option<PinDetails>,
+    pub collections: Vec<CollectionDetails>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct PinDetails {
+    by: String,
+    why: String,
+    #[schema(value_type = String)]
+    at: Utc,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CollectionDetails {
+    #[schema(value_type = String)]
+    pub name: CollectionName,
+    /// The number of points, which is an estimate for large shards. Null for an incomplete collection.
+    points: Option<u64>,
+    bytes: u64,
+    /// Whether the backup has every shard of the collection.
+    complete: bool,
+    /// Whether a file of the collection failed verification.
+    corrupt: bool,
+    aliases: Vec<String>,
+    /// Whether the cluster now has a collection or alias of this name. Null if this task cannot tell.
+    pub exists: Option<bool>,
+}
+
+impl Inventory {
+    /// Describes a finished backup of this cluster.
+    pub(crate) async fn details(&self, ours: &StoreId, backup: BackupId) -> Result<BackupDetails> {
+        let folder = ensure_ours(&self.store, ours, backup).await?;
+        let known = known_backup(&folder, ours, "");
+        let (Some(contents), RecordRead::Good(manifest)) = (known.contents(), folder.manifest)
+        else {
+            let state = match known.tombstoned {
+                true => "being deleted",
+                false => "not finished",
+            };
+            bail!(Rejected::Conflict(format!("backup {backup} is {state}")));
+        };
+        let pin = match self.store.pin(backup).await {
+            RecordRead::Good(pin) => Some(PinDetails {
+                by: pin.by,
+                why: pin.why,
+                at: pin.at,
+            }),
+            RecordRead::Absent => None,
+            // An invalid pin protects the backup too, and must not keep an operator from restoring it.
+            RecordRead::Refused(why) => Some(PinDetails {
+                by: "unknown".to_owned(),
+                why: why.to_string(),
+                at: manifest.ended,
+            }),
+            RecordRead::Unread(why) => bail!("cannot read the pin of backup {backup}: {why}"),
+        };
+        let collections = manifest.collections.into_iter().map(|entry| {
+            let status = contents.collections.get(&entry.name);
+            collection(entry, status.is_some_and(|status| status.failed))
+        });
+        Ok(BackupDetails {
+            backup,
+            started: manifest.started,
+            ended: manifest.ended,
+            qdrant: manifest.source.qdrant,
+            bytes: contents.bytes,
+            pin,
+            collections: collections.collect(),
+        })
+    }
+}
+
+fn collection(entry: CollectionEntry, corrupt: bool) -> CollectionDetails {
+    let points = entry.files.iter().map(|file| file.after.points);
+    let bytes = entry.files.iter().map(|file| file.bytes);
+    CollectionDetails {
+        name: entry.name,
+        points: entry.complete.then(|| points.fold(0, u64::saturating_add)),
+        bytes: bytes.fold(0, u64::saturating_add),
+        complete: entry.complete,
+        corrupt,
+        aliases: entry
+            .description
+            .into_iter()
+            .flat_map(|it| it.aliases)
+            .collect(),
+        exists: None,
+    }
+}

@@ -1,0 +1,157 @@
+//! Short labels for a backup's state, verification and retention, as `backup list` and the status page show them.
+
+use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use planner::backup::prune::reasons::{DeleteReason, KeepReason, Tier};
+use planner::backup::prune::retention::RetentionDecision;
+use planner::records::backup::VerificationLevel;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const MAX_REASONS: usize = 3;
+
+/// Text for display. The wording may change between releases.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = BackupLabels)]
+pub(crate) struct Labels {
+    pub state: String,
+    pub verified: String,
+    pub retention: String,
+}
+
+impl Labels {
+    pub(super) fn of(backup: &KnownBackup, decision: Option<&RetentionDecision>) -> Self {
+        Self {
+            state: state(backup),
+            verified: backup.contents().map_or("-", verification).to_owned(),
+            retention: decision.map_or_else(|| "-".to_owned(), retention),
+        }
+    }
+}
+
+fn state(backup: &KnownBackup) -> String {
+    match &backup.state {
+        _ if backup.tombstoned => "deleting".to_owned(),
+        BackupState::Made(contents) => {
+            let all = &contents.collections;
+            let complete = all.values().filter(|one| one.complete).count();
+            format!("{complete}/{} complete", all.len())
+        }
+        BackupState::Unfinished { .. } => "unfinished".to_owned(),
+        BackupState::Bare => "empty".to_owned(),
+        BackupState::Foreign(_) => "invalid".to_owned(),
+        BackupState::Unread(_) => "unreadable".to_owned(),
+    }
+}
+
+/// The highest verification level that every collection has passed. A failed test restore has its own label, because it
+/// applies only to the Qdrant version that ran it, and this command does not know the running version.
+fn verification(contents: &BackupContents) -> &'static str {
+    let all = contents.collections.values();
+    if all.clone().any(|one| one.failed) {
+        return "FAILED";
+    }
+    if all.clone().any(|one| one.test_restore_failed) {
+        return "test restore FAILED";
+    }
+    match all.map(|one| one.verified).min().flatten() {
+        Some(VerificationLevel::L0) => "checksums",
+        Some(VerificationLevel::L1) => "structure",
+        Some(VerificationLevel::L2) => "test restore",
+        None => "no",
+    }
+}
+
+fn retention(decision: &RetentionDecision) -> String {
+    match decision {
+        RetentionDecision::Keep(reasons) => {
+            // Remove duplicates, because most reasons to keep a backup are repeated for each collection.
+            let mut labels = Vec::new();
+            for label in reasons.iter().map(keep_label) {
+                if labels.len() < MAX_REASONS && !labels.contains(&label) {
+                    labels.push(label);
+                }
+            }
+            format!("keep: {}", labels.join(", "))
+        }
+        RetentionDecision::Delete { why, now } => {
+            let action = if *now { "delete" } else { "delete later" };
+            let why = match why {
+                DeleteReason::Tombstoned => "marked for deletion",
+                DeleteReason::Unfinished { .. } => "never finished",
+                DeleteReason::Hollow => "no complete collection",
+                DeleteReason::Outlived => "expired",
+            };
+            format!("{action}: {why}")
+        }
+    }
+}
+
+fn keep_label(reason: &KeepReason) -> &'static str {
+    match reason {
+        KeepReason::Pinned => "pinned",
+        KeepReason::Restoring => "being restored",
+        KeepReason::Bare => "nothing to delete",
+        KeepReason::Foreign(_) | KeepReason::Unread(_) => "see --json for the error",
+        KeepReason::ByHand => "manual",
+        KeepReason::UnderWay | KeepReason::Unfinished { .. } => "may still finish",
+        KeepReason::Tier(_, tier, _) | KeepReason::Suspect(_, tier, _) => match tier {
+            Tier::Slot => "recent",
+            Tier::Hour => "hourly",
+            Tier::Day => "daily",
+            Tier::Month => "monthly",
+        },
+        KeepReason::Failing(_) => "newer backups failed",
+        KeepReason::LastWhole(_) => "latest complete",
+        KeepReason::ProvenCollection(..) | KeepReason::Proven(_) => "latest verified",
+        KeepReason::Ends => "records deletions",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use planner::names::CollectionName;
+
+    use super::*;
+    use crate::backup::tests::sample;
+
+    #[test]
+    fn a_backup_takes_one_line_however_many_collections_keep_it() {
+        let manifest = sample::manifest();
+        let backup = KnownBackup {
+            id: manifest.backup,
+            state: BackupState::Made(BackupContents::of(&manifest, &[], "")),
+            pinned: false,
+            tombstoned: false,
+            restoring: false,
+        };
+        let reasons = (0..100).flat_map(|number| {
+            let name = CollectionName(format!("tenant-{number}"));
+            [Tier::Slot, Tier::Hour, Tier::Day, Tier::Month]
+                .map(|tier| KeepReason::Tier(name.clone(), tier, manifest.backup.time()))
+        });
+        let decision = RetentionDecision::Keep(reasons.collect());
+        let labels = Labels::of(&backup, Some(&decision));
+        assert_eq!(
+            [labels.state, labels.verified, labels.retention],
+            ["0/1 complete", "no", "keep: recent, hourly, daily"]
+        );
+    }
+
+    #[test]
+    fn a_failed_verification_outweighs_the_levels_passed() {
+        let mut contents = BackupContents::of(&sample::manifest(), &[], "");
+        for (failed, test_restore_failed, expected) in [
+            (false, false, "test restore"),
+            (false, true, "test restore FAILED"),
+            (true, false, "FAILED"),
+            (true, true, "FAILED"),
+        ] {
+            for collection in contents.collections.values_mut() {
+                collection.verified = Some(VerificationLevel::L2);
+                collection.failed = failed;
+                collection.test_restore_failed = test_restore_failed;
+            }
+            assert_eq!(verification(&contents), expected);
+        }
+    }
+}

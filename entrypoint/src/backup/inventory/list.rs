@@ -1,0 +1,153 @@
+//! Lists all backups with their retention decisions. The controller evaluates retention again before it deletes anything.
+
+use anyhow::Result;
+use planner::backup::catalog::{BackupState, KnownBackup};
+use planner::backup::prune::retention::{RetentionDecision, decide_retention};
+use planner::ids::StoreId;
+use planner::records::backup::ids::BackupId;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Inventory;
+use super::labels::Labels;
+use crate::backup::catalog::BackupCatalog;
+use crate::backup::error::Rejected;
+use crate::backup::pin;
+
+/// The response of `GET /v1/catalog`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Catalog {
+    /// All backups, oldest first.
+    pub backups: Vec<ListedBackup>,
+}
+
+/// A backup and its retention decision. Scripts rely on the values of `state` and `verdict`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ListedBackup {
+    #[serde(rename = "set")]
+    #[schema(value_type = String)]
+    pub backup: BackupId,
+    pub state: String,
+    /// Whether retention keeps the backup.
+    pub kept: bool,
+    pub verdict: String,
+    /// All reasons for the verdict.
+    pub why: String,
+    /// The total size of the files of a finished backup.
+    pub bytes: Option<u64>,
+    pub pinned: bool,
+    /// Whether the backup is finished, is not being deleted, and has an intact collection.
+    pub restorable: bool,
+    pub labels: Labels,
+}
+
+impl Inventory {
+    /// Fails if backups are disabled, because there is then no retention policy to apply.
+    pub(crate) fn ensure_enabled(config: &crate::config::Config) -> Result<()> {
+        crate::backup::retention_settings(config)
+            .map(drop)
+            .ok_or_else(disabled)
+    }
+
+    /// Reads all backups and applies the retention policy to them.
+    pub(crate) async fn list(&self, ours: &StoreId) -> Result<Catalog> {
+        let settings = self.retention.as_ref().ok_or_else(disabled)?;
+        let catalog = self.catalog(ours).await?;
+        let decisions = decide_retention(settings, catalog.seen(), catalog.is_failing());
+        let backups = catalog.seen().iter();
+        let backups = backups.map(|backup| listed(backup, decisions.get(&backup.id)));
+        Ok(Catalog {
+            backups: backups.collect(),
+        })
+    }
+
+    /// The dry run of unpinning. Returns whether retention would delete the backup, and a message for the operator.
+    pub(crate) async fn without_pin(
+        &self,
+        ours: &StoreId,
+        backup: BackupId,
+    ) -> Result<(bool, String)> {
+        pin::removable(&self.store, ours, backup).await?;
+        let Some(settings) = &self.retention else {
+            return Ok((
+                false,
+                format!("backup {backup} would be kept, because retention is disabled"),
+            ));
+        };
+        let catalog = self.catalog(ours).await?;
+        // Retention keeps more while a backup is unreadable, so its decision would not last.
+        if let Some(why) = catalog.unread() {
+            anyhow::bail!("cannot tell whether retention would delete backup {backup}: {why}");
+        }
+        let mut backups = catalog.seen().to_vec();
+        for known in backups.iter_mut().filter(|known| known.id == backup) {
+            known.pinned = false;
+        }
+        let decisions = decide_retention(settings, &backups, catalog.is_failing());
+        Ok(match decisions.get(&backup) {
+            Some(RetentionDecision::Delete { why, .. }) => (
+                true,
+                format!("retention would delete backup {backup}: {why}"),
+            ),
+            _ => (
+                false,
+                format!("retention would keep backup {backup} for now"),
+            ),
+        })
+    }
+
+    async fn catalog(&self, ours: &StoreId) -> Result<BackupCatalog> {
+        let _one_at_a_time = self.listing.lock().await;
+        BackupCatalog::read(&self.store, ours, "").await
+    }
+}
+
+fn disabled() -> anyhow::Error {
+    let why = "backups and retention are disabled: ENTRYPOINT_BACKUP_INTERVAL is off";
+    Rejected::Conflict(why.to_owned()).into()
+}
+
+fn listed(backup: &KnownBackup, decision: Option<&RetentionDecision>) -> ListedBackup {
+    let (verdict, why) = match decision {
+        Some(RetentionDecision::Keep(reasons)) => {
+            let reasons: Vec<_> = reasons.iter().map(ToString::to_string).collect();
+            ("kept", reasons.join("; "))
+        }
+        Some(RetentionDecision::Delete { why, now: true }) => ("goes", why.to_string()),
+        Some(RetentionDecision::Delete { why, now: false }) => ("goes later", why.to_string()),
+        None => ("not looked at", String::new()),
+    };
+    let contents = backup.contents();
+    ListedBackup {
+        backup: backup.id,
+        state: state(backup),
+        kept: !matches!(decision, Some(RetentionDecision::Delete { .. })),
+        verdict: verdict.to_owned(),
+        why,
+        bytes: contents.map(|contents| contents.bytes),
+        pinned: backup.pinned,
+        restorable: contents.is_some_and(|it| it.collections.values().any(|one| one.is_good())),
+        labels: Labels::of(backup, decision),
+    }
+}
+
+/// The `state` field of the JSON output.
+fn state(backup: &KnownBackup) -> String {
+    if backup.tombstoned {
+        return "given up".to_owned();
+    }
+    match &backup.state {
+        BackupState::Made(contents) => {
+            let complete = contents
+                .collections
+                .values()
+                .filter(|collection| collection.complete)
+                .count();
+            format!("{complete}/{} complete", contents.collections.len())
+        }
+        BackupState::Unfinished { .. } => "unfinished".to_owned(),
+        BackupState::Bare => "empty".to_owned(),
+        BackupState::Foreign(_) => "not ours".to_owned(),
+        BackupState::Unread(_) => "not read".to_owned(),
+    }
+}

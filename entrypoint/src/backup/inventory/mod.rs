@@ -1,0 +1,51 @@
+//! An operator's view of the backups. A command inside a task and a route of the control port both use it. It reads
+//! only the store, so it works on any task, and without a running task.
+
+mod details;
+mod labels;
+mod list;
+mod request_progress;
+mod verification;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use planner::backup::prune::retention::RetentionSettings;
+use planner::ids::Token;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+pub(crate) use self::details::BackupDetails;
+pub(crate) use self::list::{Catalog, ListedBackup};
+pub(crate) use self::request_progress::{RequestProgress, RequestState};
+pub(crate) use self::verification::{Report, Verdict, Verified};
+use super::{BackupStore, retention_settings};
+use crate::config::Config;
+
+/// Lists, describes and verifies backups. Each kind of long read runs one at a time, so that clients cannot queue up
+/// store calls ahead of a running backup. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Inventory {
+    store: BackupStore,
+    retention: Option<Arc<RetentionSettings>>,
+    listing: Arc<Mutex<()>>,
+    verifying: Arc<Mutex<()>>,
+    /// The requests that are neither pending nor have a backup, each with the time when that was first seen.
+    missing_requests: Arc<Mutex<VecDeque<(Token, Instant)>>>,
+}
+
+impl Inventory {
+    pub(crate) fn new(config: &Config, store: BackupStore) -> Self {
+        Self {
+            store,
+            retention: retention_settings(config).map(Arc::new),
+            listing: Arc::default(),
+            verifying: Arc::default(),
+            missing_requests: Arc::default(),
+        }
+    }
+
+    pub(crate) fn store(&self) -> &BackupStore {
+        &self.store
+    }
+}

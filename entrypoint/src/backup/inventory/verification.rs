@@ -1,0 +1,183 @@
+//! Verifies backups on an operator's request: reads every file and reports the progress. Nothing is recorded.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use planner::backup::folder::RecordRead;
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
+
+use super::Inventory;
+use crate::backup::BackupStore;
+use crate::backup::check_files::{Checked, check_through};
+use crate::backup::error::Rejected;
+use crate::backup::verify::throttle::ReadThrottle;
+
+/// Progress is reported at this interval, which also keeps a load balancer from closing the connection as idle.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One line of the response of `POST /v1/verifications`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Report {
+    Progress {
+        bytes: u64,
+        total: u64,
+    },
+    Verified(Verified),
+    /// Always the last report.
+    End {
+        result: Verdict,
+        line: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Verdict {
+    Intact,
+    Corrupt,
+    Unreadable,
+    NothingChecked,
+}
+
+/// The result of verifying one backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Verified {
+    #[serde(rename = "set")]
+    pub backup: BackupId,
+    /// Why the backup was not verified. Scripts rely on these strings.
+    pub skipped: Option<String>,
+    pub incomplete: Vec<CollectionName>,
+    pub files: Checked,
+}
+
+/// A verification that is ready to run. No other can start on this task until it is dropped.
+pub(crate) struct Verification {
+    store: BackupStore,
+    backups: Vec<BackupId>,
+    _exclusive: OwnedMutexGuard<()>,
+}
+
+impl Inventory {
+    /// Prepares the verification of one backup, or of all.
+    pub(crate) async fn verification(&self, only: Option<BackupId>) -> Result<Verification> {
+        let Ok(exclusive) = Arc::clone(&self.verifying).try_lock_owned() else {
+            bail!(Rejected::Conflict(
+                "this task is already running a verification; retry when it has finished"
+                    .to_owned()
+            ));
+        };
+        let backups = self.store.backups().await?;
+        let backups = match only {
+            None => backups.into_iter().collect(),
+            Some(backup) if backups.contains(&backup) => vec![backup],
+            Some(backup) => bail!(Rejected::NotFound(format!(
+                "backup {backup} not found in {}",
+                self.store.describe()
+            ))),
+        };
+        Ok(Verification {
+            store: self.store.clone(),
+            backups,
+            _exclusive: exclusive,
+        })
+    }
+}
+
+impl Verification {
+    /// Reads all files. Dropping the future ends the verification.
+    pub(crate) async fn run(self, report: impl Fn(Report)) {
+        let (read, total) = (Arc::new(AtomicU64::new(0)), AtomicU64::new(0));
+        let mut work = pin!(async {
+            total.store(self.total_bytes().await, Ordering::Relaxed);
+            self.verify_all(ReadThrottle::counting(Arc::clone(&read)), &report)
+                .await
+        });
+        let mut ticks = tokio::time::interval(REPORT_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let result = loop {
+            tokio::select! {
+                result = &mut work => break result,
+                _ = ticks.tick() => report(Report::Progress {
+                    bytes: read.load(Ordering::Relaxed),
+                    total: total.load(Ordering::Relaxed),
+                }),
+            }
+        };
+        let line = match result {
+            Verdict::Intact => "all files are intact".to_owned(),
+            Verdict::Corrupt => "at least one file is corrupt or missing".to_owned(),
+            Verdict::Unreadable => "not all files could be read".to_owned(),
+            Verdict::NothingChecked => format!(
+                "no finished backup found in {}, so nothing was checked: the path must be the directory that contains `sets`",
+                self.store.describe()
+            ),
+        };
+        report(Report::End { result, line });
+    }
+
+    /// An estimate for the progress. An unreadable manifest is reported when its backup is verified.
+    async fn total_bytes(&self) -> u64 {
+        let mut total = 0_u64;
+        for backup in &self.backups {
+            if let RecordRead::Good(manifest) = self.store.manifest(*backup).await {
+                let files = manifest.collections.iter().flat_map(|it| &it.files);
+                total = files.fold(total, |sum, file| sum.saturating_add(file.bytes));
+            }
+        }
+        total
+    }
+
+    async fn verify_all(&self, mut throttle: ReadThrottle, report: &impl Fn(Report)) -> Verdict {
+        let (mut checked, mut wrong, mut unread) = (false, false, false);
+        for backup in &self.backups {
+            let one = verified(&self.store, *backup, &mut throttle).await;
+            checked |= one.skipped.is_none();
+            wrong |= !one.files.wrong.is_empty();
+            unread |= !one.files.unread.is_empty();
+            report(Report::Verified(one));
+        }
+        match (checked, wrong, unread) {
+            // A missing or empty directory must not count as a successful verification.
+            (false, ..) => Verdict::NothingChecked,
+            (true, true, _) => Verdict::Corrupt,
+            (true, false, true) => Verdict::Unreadable,
+            (true, false, false) => Verdict::Intact,
+        }
+    }
+}
+
+async fn verified(store: &BackupStore, backup: BackupId, throttle: &mut ReadThrottle) -> Verified {
+    let mut found = Verified {
+        backup,
+        skipped: None,
+        incomplete: Vec::new(),
+        files: Checked::default(),
+    };
+    match store.tombstone(backup).await {
+        RecordRead::Good(_) | RecordRead::Refused(_) => {
+            found.skipped = Some("is being deleted".to_owned())
+        }
+        RecordRead::Unread(why) => found.files.unread.push(why),
+        RecordRead::Absent => match store.manifest(backup).await {
+            RecordRead::Absent => found.skipped = Some("has no manifest".to_owned()),
+            RecordRead::Refused(why) => found.files.wrong.push(why.to_string()),
+            RecordRead::Unread(why) => found.files.unread.push(why),
+            RecordRead::Good(manifest) => {
+                found.files = check_through(store, &manifest, throttle).await;
+                let incomplete = manifest
+                    .collections
+                    .into_iter()
+                    .filter(|collection| !collection.complete);
+                found.incomplete = incomplete.map(|collection| collection.name).collect();
+            }
+        },
+    }
+    found
+}

@@ -1,0 +1,113 @@
+//! What a restore request would delete, and the check that a confirmed request loses no more than its dry run showed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use planner::backup::restore::decision::RestoreDecision;
+use planner::names::CollectionName;
+use planner::records::{NameChange, RestoreJob};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+use utoipa::ToSchema;
+
+use super::{RequestError, RestoreRequests, Taken, conflict};
+use crate::log::chain;
+use crate::qdrant::metadata;
+
+/// The time for counting the points of all collections. A broken collection must not delay its own restore.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENT_COUNTS: usize = 4;
+
+/// The response of `POST /v1/restores`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    #[serde(flatten)]
+    pub taken: Taken,
+    /// Only a dry run has this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deletes: Vec<DeletedCollection>,
+}
+
+/// A collection in the cluster that the request would delete.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct DeletedCollection {
+    #[schema(value_type = String)]
+    pub name: CollectionName,
+    /// Qdrant's estimate. Null if the collection cannot be counted.
+    pub points: Option<u64>,
+}
+
+/// The existing collections that the job deletes at its end.
+pub(super) fn replaced(job: &RestoreJob) -> impl Iterator<Item = &CollectionName> {
+    let pieces = job.pieces.values();
+    pieces
+        .filter(|piece| matches!(piece.then, NameChange::Replace { .. }))
+        .map(|piece| piece.subject())
+}
+
+/// Fails if `lost` has a collection that the operator does not expect to lose.
+pub(super) fn ensure_expected<'a>(
+    lost: impl IntoIterator<Item = &'a CollectionName>,
+    expected: Option<&BTreeSet<CollectionName>>,
+) -> Result<(), RequestError> {
+    let Some(expected) = expected else {
+        return Ok(());
+    };
+    let more = lost.into_iter().filter(|name| !expected.contains(*name));
+    let more: Vec<_> = more.map(ToString::to_string).collect();
+    match more.is_empty() {
+        true => Ok(()),
+        false => conflict(format!(
+            "the request would now also lose {}; nothing was changed: repeat the dry run",
+            more.join(", ")
+        )),
+    }
+}
+
+impl RestoreRequests {
+    /// The collections that `taken` would delete, with their points.
+    pub(crate) async fn deletes(
+        &self,
+        taken: &Taken,
+    ) -> Result<Vec<DeletedCollection>, RequestError> {
+        let names: Vec<CollectionName> = match taken {
+            Taken::Job(job) => replaced(job).cloned().collect(),
+            Taken::Wish(decision) => self.cleared_by(decision).await?,
+        };
+        let deadline = Instant::now() + COUNT_TIMEOUT;
+        let counted = stream::iter(names).map(|name| self.counted(name, deadline));
+        Ok(counted.buffered(CONCURRENT_COUNTS).collect().await)
+    }
+
+    /// The lost collections that disaster recovery has already created. It deletes no others.
+    async fn cleared_by(
+        &self,
+        decision: &RestoreDecision,
+    ) -> Result<Vec<CollectionName>, RequestError> {
+        let record = metadata::RESTORE.read(&self.qdrant).await?;
+        let Some(record) = record.filter(|record| !record.finished) else {
+            return Ok(Vec::new());
+        };
+        let existing = self.qdrant.collections().await?;
+        let created = record
+            .collections
+            .into_keys()
+            .filter(|name| existing.contains(&name.0));
+        Ok(created
+            .filter(|name| decision.lost.contains(name))
+            .collect())
+    }
+
+    async fn counted(&self, name: CollectionName, deadline: Instant) -> DeletedCollection {
+        let points = match timeout_at(deadline, self.qdrant.count(&name.0, false, None)).await {
+            Ok(Ok(points)) => Some(points),
+            Ok(Err(error)) => {
+                tracing::debug!("Cannot count the points of {name}: {}", chain(&error));
+                None
+            }
+            Err(_elapsed) => None,
+        };
+        DeletedCollection { name, points }
+    }
+}

@@ -1,0 +1,119 @@
+//! `entrypoint backup verify`. Inside a task it reads the store directly; with `--url` a task reads it and streams the
+//! results.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use axum::http::Method;
+use planner::records::backup::ids::BackupId;
+use serde_json::json;
+
+use super::control_port::{CATALOG, ControlPort, LONGEST_BODY};
+use super::output::{outln, print_json};
+use super::progress::Progress;
+use super::{EX_UNAVAILABLE, FAILURE};
+use crate::backup::BackupStore;
+use crate::backup::inventory::{Inventory, Report, Verdict, Verified};
+use crate::store::{self, DirectoryStore, Store};
+
+/// A task reports every second, so a stream that is idle for this long is broken.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const CUT_OFF: &str =
+    "the verification was cut off before its end, so it has no result; run the command again";
+
+/// Verifies one backup or all backups, either in the cluster's store or in the copy of a store at `copy`. Returns the
+/// exit code.
+pub(super) async fn run(
+    port: &ControlPort,
+    copy: Option<PathBuf>,
+    only: Option<BackupId>,
+    json: bool,
+) -> Result<u8> {
+    let progress = Progress::new();
+    progress.label("Verifying");
+    let (all, end) = (RefCell::new(Vec::new()), RefCell::new(None));
+    let show = |report: Report| match report {
+        Report::Progress { bytes, total } => progress.bytes(Some((bytes, total))),
+        Report::Verified(one) if json => all.borrow_mut().push(one),
+        Report::Verified(one) => progress.suspend(|| print_verified(&one)),
+        Report::End { result, line } => *end.borrow_mut() = Some((result, line)),
+    };
+    match port {
+        ControlPort::Local(config) => {
+            let store: Arc<dyn Store> = match copy {
+                Some(copy) => Arc::new(DirectoryStore::new(copy)),
+                None => store::open(&config.store, &config.aws)?,
+            };
+            let inventory = Inventory::new(config, BackupStore::of(config, store));
+            inventory.verification(only).await?.run(show).await;
+        }
+        ControlPort::Remote(_) => follow(port, only, show).await?,
+    }
+    drop(progress);
+    let (result, line) = end.into_inner().context(CUT_OFF)?;
+    if json {
+        print_json(&json!(all.into_inner()));
+    }
+    match result {
+        Verdict::Intact => Ok(0),
+        Verdict::Corrupt => Ok(FAILURE),
+        Verdict::Unreadable => Ok(EX_UNAVAILABLE),
+        Verdict::NothingChecked => bail!(line),
+    }
+}
+
+/// Starts a verification on a task, and passes on its reports until the last one or the end of the stream.
+async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report)) -> Result<()> {
+    let (path, body) = (
+        port.with_owner("/v1/verifications"),
+        json!({"backup": only}),
+    );
+    let answer = port
+        .stream(Method::POST, &path, Some(&body), CATALOG)
+        .await?;
+    let (mut answer, mut buffer) = (answer.without_end(), Vec::new());
+    loop {
+        let piece = tokio::time::timeout(IDLE_TIMEOUT, answer.piece()).await;
+        let Some(piece) = piece.context(CUT_OFF)?.context(CUT_OFF)? else {
+            return Ok(());
+        };
+        for part in piece.split_inclusive(|byte| *byte == b'\n') {
+            buffer.extend_from_slice(part);
+            ensure!(buffer.len() <= LONGEST_BODY, "the response is too large");
+            if !part.ends_with(b"\n") {
+                continue;
+            }
+            let report = serde_json::from_slice(&std::mem::take(&mut buffer));
+            let report: Report = report.context("cannot parse the verification's progress")?;
+            let is_last = matches!(report, Report::End { .. });
+            show(report);
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn print_verified(one: &Verified) {
+    let (backup, found) = (one.backup, &one.files);
+    if let Some(why) = &one.skipped {
+        return outln!("{backup}  skipped: the backup {why}");
+    }
+    for name in &one.incomplete {
+        outln!("{backup}  collection {name} is incomplete");
+    }
+    for why in &found.wrong {
+        outln!("{backup}  FAILED: {why}");
+    }
+    for why in &found.unread {
+        outln!("{backup}  unreadable: {why}");
+    }
+    outln!(
+        "{backup}  {} files verified, {} bytes",
+        found.good,
+        found.bytes
+    );
+}

@@ -1,0 +1,77 @@
+//! `entrypoint events`: the latest log events of one task, and the changes that operators made through any task.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use axum::http::{Method, StatusCode};
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+
+use super::control_port::{ControlPort, EMPTY, has_status, parse};
+use super::output::{errln, out, outln};
+use super::table;
+use crate::events;
+use crate::log::recent_events::Line;
+
+/// The changes are in the store, which may hang. The task's own events are printed regardless.
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(5);
+/// A change and its log event are recorded within this time of each other.
+const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(2);
+
+/// An item of `GET /v1/changes`.
+#[derive(Deserialize)]
+struct Change {
+    at: Timestamp,
+    owner: String,
+    credential: String,
+    from: String,
+    what: String,
+}
+
+pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
+    let (mut text, mut lines): (_, Vec<Line>) = port.get("/v1/events").await?;
+    let changes = port
+        .request(Method::GET, "/v1/changes", EMPTY, CHANGES_TIMEOUT)
+        .await;
+    match changes.and_then(parse::<Vec<Change>>) {
+        Ok(changes) => {
+            merge(&mut lines, changes);
+            text = serde_json::to_string(&lines)?;
+        }
+        // An older release records no changes.
+        Err(why) if has_status(&why, StatusCode::NOT_FOUND) => {}
+        Err(why) => errln!("entrypoint: changes made through other tasks are not shown: {why:#}"),
+    }
+    if json {
+        outln!("{text}");
+        return Ok(());
+    }
+    let rows = lines.into_iter().map(|line| {
+        let at = line.at.strftime("%F %T").to_string();
+        [at, line.level, line.event, line.text]
+    });
+    let head = ["time (UTC)", "level", "event", "text"];
+    out!("{}", table::rows(&head, rows, table::width()));
+    Ok(())
+}
+
+/// Adds the changes to `lines`, oldest first. A change replaces the event that this task logged for it.
+fn merge(lines: &mut Vec<Line>, changes: Vec<Change>) {
+    lines.retain(|line| {
+        let is_same = |change: &Change| {
+            line.at.duration_since(change.at).abs() < SAME_CHANGE
+                && line.text.contains(&change.what)
+        };
+        line.event != events::CHANGE || !changes.iter().any(is_same)
+    });
+    lines.extend(changes.into_iter().map(|change| Line {
+        at: change.at,
+        level: "INFO".to_owned(),
+        event: events::CHANGE.to_owned(),
+        text: format!(
+            "{} ({}, from {}) {}",
+            change.owner, change.credential, change.from, change.what
+        ),
+    }));
+    lines.sort_by_key(|line| line.at);
+}

@@ -1,0 +1,120 @@
+//! `entrypoint restore --wait`: follows a restore to its end.
+//!
+//! With `--url` each answer may come from another task, which may lag or run an older release. An answer that has the
+//! restore's own record is trusted, because a restore never leaves its final state. Any other needs confirmation.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use axum::http::{Method, StatusCode};
+use planner::records::{
+    CollectionProgress, JobCollectionState, RestoreJob, RestoreJobState, RestoreProgress,
+};
+
+use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
+use super::progress::Progress;
+use super::restore::ROUTE;
+use crate::backup::restore_request::{RestoreReport, Taken};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How many of the leader's answers must lack the restore's record before that is accepted.
+const CONFIRMATIONS: usize = 3;
+/// How long the record may be missing from all answers if none of them is known to be the leader's.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A status line, and the result once the restore has ended.
+type Status = (String, Option<Result<()>>);
+
+/// Waits for as long as the restore takes, and returns its last status line.
+pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
+    let progress = Progress::new();
+    let (mut missing_since, mut confirmations) = (None, 0);
+    loop {
+        let answer = port.request(Method::GET, ROUTE, EMPTY, COMMIT).await;
+        match answer.and_then(parse::<RestoreReport>) {
+            Ok(report) => {
+                let (is_own_record, mut status) = status_of(&report, taken);
+                if is_own_record || !port.is_remote() {
+                    (missing_since, confirmations) = (None, 0);
+                } else {
+                    confirmations += usize::from(report.from_leader);
+                    if missing_since.get_or_insert_with(Instant::now).elapsed() > MISSING_TIMEOUT {
+                        status = missing();
+                    } else if !report.from_leader || confirmations < CONFIRMATIONS {
+                        status = (
+                            "Waiting for a task that knows this restore".to_owned(),
+                            None,
+                        );
+                    }
+                }
+                match status {
+                    (line, Some(result)) => return result.map(|()| line),
+                    (line, None) => match activity(port, &report).await {
+                        doing if doing.is_empty() => progress.line(&line),
+                        doing => progress.line(&format!("{line}; {doing}")),
+                    },
+                }
+                progress.bytes(report.bytes.map(|bytes| (bytes.done, bytes.total)));
+            }
+            Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
+                return Err(why.context("stopped waiting, but the restore continues"));
+            }
+            // The task may be busy. The restore continues regardless, so keep polling.
+            Err(why) => progress.line(&format!("{why:#}")),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What the restore is doing. An older release has that only in its status.
+async fn activity(port: &ControlPort, report: &RestoreReport) -> String {
+    if report.from_leader || port.is_remote() {
+        return report.activity.clone();
+    }
+    let status = port.status().await;
+    status
+        .map(|status| status.restore.activity)
+        .unwrap_or_default()
+}
+
+/// Returns whether the report has this restore's record, and the status according to the report.
+fn status_of(report: &RestoreReport, taken: &Taken) -> (bool, Status) {
+    match (taken, &report.records.job, &report.records.everything) {
+        (Taken::Job(ours), Some(job), _) if job.token == ours.token => (true, job_status(job)),
+        (Taken::Wish(decision), _, Some(record)) => (
+            record.generation == decision.generation,
+            recovery_status(record),
+        ),
+        _ => (false, missing()),
+    }
+}
+
+fn missing() -> Status {
+    let gone = anyhow!("the record of this restore is no longer in Qdrant's cluster metadata");
+    (String::new(), Some(Err(gone)))
+}
+
+fn job_status(job: &RestoreJob) -> Status {
+    let done = job
+        .pieces
+        .values()
+        .filter(|piece| matches!(piece.at, JobCollectionState::Done { .. }))
+        .count();
+    let line = format!("{done} of {} collections are restored", job.pieces.len());
+    match &job.state {
+        RestoreJobState::Running | RestoreJobState::Naming => (line, None),
+        RestoreJobState::Undoing(why) => (format!("Rolling back the restore: {why}"), None),
+        RestoreJobState::Finished => (line, Some(Ok(()))),
+        RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),
+    }
+}
+
+fn recovery_status(record: &RestoreProgress) -> Status {
+    let all = record.collections.len();
+    let done = record
+        .collections
+        .values()
+        .filter(|at| matches!(at, CollectionProgress::Done { .. }));
+    let line = format!("{} of {all} collections are restored", done.count());
+    (line, record.finished.then_some(Ok(())))
+}
