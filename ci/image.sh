@@ -4,65 +4,30 @@
 #   ci/image.sh ENTRYPOINT QDRANT
 #
 # If the `rehearsal` binary is next to ENTRYPOINT, it also runs the container of deploy/cluster.yaml behind HAProxy.
-#
-# Nothing is pulled unless IMAGE_PULL=1. The base image is qdrant-ecs-base:local, which is built with debootstrap (as
-# root) if it is missing. A missing prerequisite prints a line that starts with `skipped:` and is not an error.
+# A missing prerequisite prints a line that starts with `skipped:` and is not an error.
 set -euo pipefail
-refuse() { echo "ci/image.sh: $*" >&2; exit 1; }
-skip() { echo "skipped: $*"; exit 0; }
+# shellcheck source=ci/test_image.sh
+. "$(dirname "${BASH_SOURCE[0]}")/test_image.sh"
 if [ "$#" -ne 2 ] || [ ! -x "$1" ] || [ ! -x "$2" ]; then refuse "expected two executables: ENTRYPOINT QDRANT"; fi
 set -- "$(realpath "$1")" "$(realpath "$2")"
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-name="qdrant-ecs-lane-$$"
-export QDRANT_ECS_IMAGE="$name" QDRANT_CLUSTER_SIZE=3 QDRANT_TELEMETRY_DISABLED=true COMPOSE_PROJECT_NAME="$name" DOCKER_BUILDKIT=1
-# Docker 23 and later need the buildx plugin, which may be missing. Older clients do not, and both may be installed.
-docker=''
-for client in docker /usr/bin/docker; do
-    printf 'FROM scratch\nLABEL a=b\n' | "$client" build --tag "$name-probe" - >/dev/null 2>&1 && docker="$client" && break
-done
-[ -n "$docker" ] || skip "no container engine with BuildKit is available"
-"$docker" image rm "$name-probe" >/dev/null
+find_docker
+export QDRANT_ECS_IMAGE="$name" QDRANT_CLUSTER_SIZE=3 QDRANT_TELEMETRY_DISABLED=true COMPOSE_PROJECT_NAME="$name"
 compose=("$docker" compose)
 "${compose[@]}" version >/dev/null 2>&1 || compose=(docker-compose)
 "${compose[@]}" version >/dev/null 2>&1 || skip "neither docker compose nor docker-compose is installed"
-
-base=qdrant-ecs-base:local
-if [ "${IMAGE_PULL:-}" = 1 ]; then
-    base=debian
-elif ! "$docker" image inspect "$base" >/dev/null 2>&1; then
-    if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
-        skip "no base image: install debootstrap and run as root, or set IMAGE_PULL=1"
-    fi
-    folder="$(mktemp -d)"
-    # Use the host's Debian release, so that binaries built on the host find their libraries in the image.
-    suite="$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)"
-    debootstrap --variant=minbase --include=ca-certificates,libunwind8,tzdata "$suite" "$folder" >"$folder.log" ||
-        { cat "$folder.log" >&2; exit 1; }
-    rm -rf "$folder"/var/cache/apt/archives/*.deb "$folder"/var/lib/apt/lists/*
-    tar --create --one-file-system --directory "$folder" . |
-        "$docker" import - "$base"
-    rm -rf "$folder" "$folder.log"
-fi
+find_base
 
 finish() {
     status=$?
     [ "$status" = 0 ] || "${compose[@]}" logs --tail 30 || true
     "${compose[@]}" down --volumes --timeout 5 || true
-    "$docker" image rm --force "$name" "$name-entrypoint" "$name-qdrant" || true
+    remove_image
     exit "$status"
 }
 trap finish EXIT
-
-# program FILE NAME: creates an image that contains only this binary.
-program() {
-    tar --create --absolute-names --dereference --transform "s,.*,$2," "$1" | "$docker" import - "$name-$2" >/dev/null
-}
-program "$1" entrypoint
-program "$2" qdrant
-"$docker" build --quiet --tag "$name" --build-arg "RUNTIME_BASE=$base" \
-    --build-arg QDRANT_FROM=binary --build-arg "QDRANT_BINARY_IMAGE=$name-qdrant" \
-    --build-arg ENTRYPOINT_FROM=binary --build-arg "ENTRYPOINT_BINARY_IMAGE=$name-entrypoint" .
+build_image "$1" "$2"
 
 # tasks: prints the container ids, one per line.
 tasks() { "${compose[@]}" ps --quiet qdrant; }

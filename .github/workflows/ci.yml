@@ -93,8 +93,12 @@ jobs:
             echo "::warning::could not install user-mode-linux; the NFS lane will be skipped"
           chmod 0755 out/qdrant
           out/qdrant --version
+      - name: Install the packages of the browser test
+        run: |
+          python3 -m venv "$RUNNER_TEMP/acceptance"
+          "$RUNNER_TEMP/acceptance/bin/pip" install --requirement ci/acceptance/requirements.txt
       - name: Run all lanes, including the real Qdrant and the image
-        run: QDRANT_BIN="$PWD/out/qdrant" .ci/run
+        run: PYTHON="$RUNNER_TEMP/acceptance/bin/python" QDRANT_BIN="$PWD/out/qdrant" .ci/run
         env:
           IMAGE_PULL: "1"
           SCENARIOS: all
@@ -124,6 +128,6 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: shellcheck --severity warning .ci/run ci/image.sh
+      - run: shellcheck --severity warning .ci/run ci/image.sh ci/acceptance.sh ci/test_image.sh
       - run: go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: pipx run --spec zizmor==1.33.1 zizmor --offline .github/workflows

@@ -1,0 +1,135 @@
+"""HAProxy with TLS, configured from the listener rules and target groups of deploy/cluster.yaml."""
+
+# ruff: noqa: S603, S607 - runs HAProxy and OpenSSL
+
+import csv
+import re
+import socket
+import subprocess
+from pathlib import Path
+
+from build import DEPLOY, Value, read
+from containers import until
+
+RESOURCES = read(DEPLOY / "cluster.yaml")["Resources"]
+
+
+def _group(actions: Value) -> str:
+    (action,) = actions
+    assert action["Type"] == "forward", action
+    return str(action["TargetGroupArn"]["Ref"])
+
+
+def _expression(condition: Value) -> str:
+    """Translates a path condition, in which `*` also matches a slash, into a regular expression."""
+    assert condition["Field"] == "path-pattern", condition
+    patterns = map(re.escape, condition["PathPatternConfig"]["Values"])
+    return "^(" + "|".join(patterns).replace(r"\*", ".*").replace(r"\?", ".") + ")$"
+
+
+def _routes() -> list[tuple[str, str]]:
+    """Returns each rule's path expression and target group by priority, then the default. gRPC is off by default."""
+    rules = [
+        one["Properties"]
+        for one in RESOURCES.values()
+        if one["Type"].endswith("::ListenerRule") and one.get("Condition") != "HasGrpc"
+    ]
+    rules.sort(key=lambda rule: rule["Priority"])
+    routes = [(_expression(*rule["Conditions"]), _group(rule["Actions"])) for rule in rules]
+    return [*routes, (".*", _group(RESOURCES["Listener"]["Properties"]["DefaultActions"]))]
+
+
+def target_group(path: str) -> str:
+    """Returns the target group that the listener forwards a path to."""
+    return next(group for expression, group in _routes() if re.match(expression, path))
+
+
+def _backends(name: str, addresses: list[str]) -> list[str]:
+    """Returns a target group's backend, and the unchecked one that it fails open to when no target is healthy."""
+    group = RESOURCES[name]["Properties"]
+    servers = [f"server t{number} {address}:{group['Port']}" for number, address in enumerate(addresses)]
+    check = (
+        f"check port {group['HealthCheckPort']} inter {group['HealthCheckIntervalSeconds']}s"
+        f" rise {group['HealthyThresholdCount']} fall {group['UnhealthyThresholdCount']}"
+    )
+    return [
+        f"backend {name}",
+        f"option httpchk GET {group['HealthCheckPath']}",
+        f"timeout check {group['HealthCheckTimeoutSeconds']}s",
+        *(f"{server} {check}" for server in servers),
+        f"backend {name}-fail-open",
+        *servers,
+    ]
+
+
+class Balancer:
+    """Listens on loopback. Like an Application Load Balancer, it neither retries nor keeps a client on one task."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._listener = folder, socket.create_server(("127.0.0.1", 0))
+        self._process: subprocess.Popen[bytes] | None = None
+        self._port = self._listener.getsockname()[1]
+        self.url = f"https://localhost:{self._port}"
+        self.certificate = folder / "balancer.pem"
+        # The same kind of certificate as deploy/README.md describes for a trial.
+        request = "req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=qdrant -addext subjectAltName=DNS:localhost"
+        files = ["-out", str(self.certificate), "-keyout", f"{self.certificate}.key"]
+        leaf = ["-addext", "basicConstraints=critical,CA:FALSE"]
+        subprocess.run(["openssl", *request.split(), *leaf, *files], check=True, capture_output=True)
+
+    def register(self, addresses: list[str]) -> None:
+        """Replaces the targets of every target group."""
+        self._stop()
+        config = self._folder / "haproxy.cfg"
+        config.write_text("\n".join([*self._config(addresses), ""]))
+        self._process = subprocess.Popen(["haproxy", "-db", "-f", config], pass_fds=[self._listener.fileno()])
+        until("the load balancer runs", self._targets)
+
+    def has_no_healthy_target(self) -> bool:
+        """Whether every target has failed its health check."""
+        return all(target["status"].startswith("DOWN") for target in self._targets())
+
+    def all_targets_are_healthy(self) -> bool:
+        """Whether every target is in service, and has passed its last health check."""
+        return all((target["status"], target["check_status"]) == ("UP", "L7OK") for target in self._targets())
+
+    def close(self) -> None:
+        """Stops HAProxy and releases the port."""
+        self._stop()
+        self._listener.close()
+
+    def _stop(self) -> None:
+        if self._process:
+            self._process.kill()
+            self._process.wait()
+
+    def _targets(self) -> list[dict[str, str]]:
+        with socket.socket(socket.AF_UNIX) as line:
+            line.connect(str(self._folder / "admin"))
+            line.sendall(b"show stat\n")
+            return [row for row in csv.DictReader(line.makefile()) if row["check_status"]]
+
+    def _config(self, addresses: list[str]) -> list[str]:
+        attributes = {one["Key"]: one["Value"] for one in RESOURCES["Balancer"]["Properties"]["LoadBalancerAttributes"]}
+        idle, routes = attributes["idle_timeout.timeout_seconds"], _routes()
+        lines = f"""global
+            stats socket {self._folder / "admin"}
+            maxconn 256
+        defaults
+            mode http
+            retries 0
+            balance roundrobin
+            timeout connect 10s
+            timeout client {idle}s
+            timeout server {idle}s
+        frontend listener
+            bind fd@{self._listener.fileno()} ssl crt {self.certificate} alpn h2,http/1.1
+            option forwardfor
+            http-request set-header X-Forwarded-Proto https
+            http-request set-header X-Forwarded-Port {self._port}""".splitlines()
+        for expression, group in routes:
+            lines.append(f"use_backend {group}-fail-open if {{ path_reg '{expression}' }} {{ nbsrv({group}) eq 0 }}")
+            lines.append(f"use_backend {group} if {{ path_reg '{expression}' }}")
+        for group in sorted({group for _, group in routes}):
+            lines += _backends(group, addresses)
+        return lines

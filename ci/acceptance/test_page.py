@@ -1,0 +1,161 @@
+"""An operator works in Chromium, by clicks alone."""
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, ViewportSize, expect, sync_playwright
+
+from cluster import READ_ONLY_KEY, Cluster, points
+from containers import KEY, TIMEOUT_SECONDS
+
+SCREENSHOTS = Path(os.environ["SCREENSHOTS"])
+DESKTOP = ViewportSize(width=1280, height=900)
+PHONE = ViewportSize(width=375, height=740)
+# Must stay text wherever the page shows it.
+OPERATOR = "<i>on-call</i>"
+
+expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    """A tab in which no script fails and nothing violates the content security policy."""
+    problems: list[str] = []
+    with (
+        sync_playwright() as playwright,
+        playwright.chromium.launch(executable_path=shutil.which("chromium")) as browser,
+    ):
+        # The load balancer's certificate is self-signed.
+        tab = browser.new_page(viewport=DESKTOP, ignore_https_errors=True)
+        tab.set_default_timeout(60_000)
+        tab.on("pageerror", lambda error: problems.append(str(error)))
+        tab.on("console", lambda line: problems.append(line.text) if "Content Security Policy" in line.text else None)
+        yield tab
+        tab.screenshot(path=SCREENSHOTS / "last.png")
+    assert problems == []
+
+
+def _screenshots(page: Page, name: str) -> None:
+    """Saves the page in light, in dark and at a phone's width, where it must not scroll sideways."""
+    whole = not page.get_by_role("dialog").is_visible()
+    for variant, size in (("phone", PHONE), ("dark", DESKTOP), ("light", DESKTOP)):
+        page.set_viewport_size(size)
+        page.emulate_media(color_scheme="dark" if variant == "dark" else "light")
+        page.screenshot(path=SCREENSHOTS / f"{name}-{variant}.png", full_page=whole)
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], (name, variant)
+
+
+def _button(within: Page | Locator, name: str) -> Locator:
+    return within.get_by_role("button", name=name, exact=True)
+
+
+def _sign_in(page: Page, cluster: Cluster, key: str) -> None:
+    page.goto(f"{cluster.url}/status")
+    page.get_by_label("Qdrant's API key").fill(key)
+    _button(page, "Show cluster status").click()
+
+
+def _open_backup(page: Page, backup: str) -> None:
+    page.get_by_role("button", name=re.compile(rf"^{backup[:4]}-{backup[4:6]}-{backup[6:8]}: \d+ backup")).click()
+    page.get_by_role("button", name=re.compile(f"^Backup {backup}")).click()
+    expect(page.get_by_role("row", name=re.compile(r"^notes\b.* 100 "))).to_be_visible()
+
+
+def _operations(page: Page) -> Locator:
+    return page.get_by_role("region", name="Operations")
+
+
+@pytest.mark.usefixtures("deleted_notes")
+def test_a_deleted_collection_is_restored(cluster: Cluster, backup: str, page: Page) -> None:
+    _sign_in(page, cluster, KEY)
+    _open_backup(page, backup)
+    _screenshots(page, "backup")
+    _button(page, "Restore notes").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    expect(_button(dialog, "Restore")).to_be_enabled()
+    _screenshots(page, "restore-dry-run")
+    assert cluster.call("GET", "/v1/restores")["job"] is None
+
+    _button(dialog, "Restore").click()
+    expect(_operations(page)).to_contain_text("Restore finished")
+    assert cluster.read("notes") == points(100)
+    expect(page.get_by_role("region", name="Changes")).to_contain_text(OPERATOR)
+    _screenshots(page, "restored")
+
+
+def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str, page: Page) -> None:
+    cluster.write("notes", 150)
+    _sign_in(page, cluster, KEY)
+    _open_backup(page, backup)
+    _button(page, "Restore notes").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    dialog.get_by_role("radio", name="Under its own name").check()
+    expect(dialog.locator("#plan")).to_contain_text("150")
+    confirmation = dialog.get_by_role("textbox", name=re.compile("to confirm$"))
+    confirmation.fill("tags")
+    expect(_button(dialog, "Replace")).to_be_disabled()
+    confirmation.fill("notes")
+    _screenshots(page, "replace-dry-run")
+
+    _button(dialog, "Replace").click()
+    expect(_operations(page)).to_contain_text("Restore finished")
+    assert cluster.read("notes") == points(100)
+
+
+@pytest.mark.usefixtures("waiting_recovery")
+def test_a_waiting_recovery_is_decided(cluster: Cluster, backup: str, page: Page) -> None:
+    _sign_in(page, cluster, KEY)
+    expect(_operations(page)).to_contain_text("Disaster recovery needs a decision")
+    _screenshots(page, "recovery-waits")
+    _button(page, "Choose a backup").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_role("combobox", name="Backup", exact=True).select_option(backup)
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    expect(_button(dialog, "Restore this backup")).to_be_enabled()
+    _screenshots(page, "recovery-dry-run")
+    assert cluster.balancer.has_no_healthy_target()
+
+    _button(dialog, "Restore this backup").click()
+    expect(_operations(page)).to_contain_text("Disaster recovery finished")
+    cluster.wait_until_ready()
+    assert (cluster.read("notes"), cluster.read("tags")) == (points(100), points(7))
+    _screenshots(page, "recovered")
+
+
+@pytest.mark.usefixtures("backup")
+def test_the_loss_is_accepted_when_no_backup_is_intact(cluster: Cluster, page: Page) -> None:
+    cluster.lose_everything_after(None)
+    _sign_in(page, cluster, KEY)
+    _button(page, "Accept the loss").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    confirmation = dialog.get_by_role("textbox", name=re.compile("to confirm$"))
+    expect(confirmation).to_be_visible()
+    expect(_button(dialog, "Accept the loss")).to_be_disabled()
+    confirmation.fill(dialog.locator("#typed-name").inner_text())
+    _screenshots(page, "accept-loss-dry-run")
+
+    _button(dialog, "Accept the loss").click()
+    expect(_operations(page)).to_contain_text("Disaster recovery finished")
+    cluster.wait_until_ready()
+    assert cluster.call("GET", "/collections")["result"]["collections"] == []
+
+
+def test_the_read_only_key_sees_no_actions(cluster: Cluster, backup: str, page: Page) -> None:
+    names = ("Restore notes", "Back up now", "Verify", "Pin", "Pause", "Run canary")
+    actions = page.get_by_role("button", name=re.compile(f"^({'|'.join(names)})$"))
+    _sign_in(page, cluster, KEY)
+    _open_backup(page, backup)
+    expect(actions).to_have_count(len(names))
+
+    _button(page, "Forget key").click()
+    _sign_in(page, cluster, READ_ONLY_KEY)
+    _open_backup(page, backup)
+    assert (actions.count(), page.locator(".act").count()) == (0, 0)
+    _screenshots(page, "read-only")

@@ -1,0 +1,57 @@
+# shellcheck shell=bash
+# Functions that build a temporary image, `$name`, from two binaries. Sourced by image.sh and acceptance.sh.
+#
+# Nothing is pulled unless IMAGE_PULL=1. The base image is qdrant-ecs-base:local, which is built with debootstrap (as
+# root) if it is missing.
+refuse() { echo "$0: $*" >&2; exit 1; }
+skip() { echo "skipped: $*"; exit 0; }
+name="qdrant-ecs-lane-$$"
+export DOCKER_BUILDKIT=1
+
+# Sets `docker` to a client that can build the image.
+find_docker() {
+    # Docker 23 and later need the buildx plugin, which may be missing. Older clients do not, and both may be installed.
+    docker=''
+    for client in docker /usr/bin/docker; do
+        printf 'FROM scratch\nLABEL a=b\n' | "$client" build --tag "$name-probe" - >/dev/null 2>&1 && docker="$client" && break
+    done
+    [ -n "$docker" ] || skip "no container engine with BuildKit is available"
+    "$docker" image rm "$name-probe" >/dev/null
+}
+
+# Sets `base` to the base image.
+find_base() {
+    base=qdrant-ecs-base:local
+    if [ "${IMAGE_PULL:-}" = 1 ]; then
+        base=debian
+    elif ! "$docker" image inspect "$base" >/dev/null 2>&1; then
+        if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
+            skip "no base image: install debootstrap and run as root, or set IMAGE_PULL=1"
+        fi
+        folder="$(mktemp -d)"
+        # Use the host's Debian release, so that binaries built on the host find their libraries in the image.
+        suite="$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)"
+        debootstrap --variant=minbase --include=ca-certificates,libunwind8,tzdata "$suite" "$folder" >"$folder.log" ||
+            { cat "$folder.log" >&2; exit 1; }
+        rm -rf "$folder"/var/cache/apt/archives/*.deb "$folder"/var/lib/apt/lists/*
+        tar --create --one-file-system --directory "$folder" . |
+            "$docker" import - "$base"
+        rm -rf "$folder" "$folder.log"
+    fi
+}
+
+# program FILE NAME: creates an image that contains only this binary.
+program() {
+    tar --create --absolute-names --dereference --transform "s,.*,$2," "$1" | "$docker" import - "$name-$2" >/dev/null
+}
+
+# build_image ENTRYPOINT QDRANT: must run in the root of the repository.
+build_image() {
+    program "$1" entrypoint
+    program "$2" qdrant
+    "$docker" build --quiet --tag "$name" --build-arg "RUNTIME_BASE=$base" \
+        --build-arg QDRANT_FROM=binary --build-arg "QDRANT_BINARY_IMAGE=$name-qdrant" \
+        --build-arg ENTRYPOINT_FROM=binary --build-arg "ENTRYPOINT_BINARY_IMAGE=$name-entrypoint" .
+}
+
+remove_image() { "$docker" image rm --force "$name" "$name-entrypoint" "$name-qdrant" || true; }
