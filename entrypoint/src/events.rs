@@ -55,6 +55,8 @@ events! {
     PEER_GONE = "peer.gone": "A peer is considered dead: it is unreachable, and a second signal such as its heartbeat or DNS confirms it.";
     PEER_BACK = "peer.back": "A peer that was considered dead became reachable before it was removed.";
     PEER_REMOVED = "peer.removed": "A dead peer was removed from Raft.";
+    CHANGE = "api.change": "An operator made a change through a command, the status page or the API. Includes the owner, the credential and the client's address.";
+    CHANGE_LOG_FAILED = "api.change_log_failed": "An entry of the change log in the store could not be written, read or deleted. The change itself has taken effect.";
     PAUSED = "steward.paused": "An operator paused the controller.";
     RESUMED = "steward.resumed": "An operator resumed the controller.";
     GRANT_GIVEN = "grant.given": "The controller allowed a task to join or to become ready.";

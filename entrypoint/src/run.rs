@@ -11,9 +11,11 @@ use anyhow::Context;
 use qdrant_api::wire::{Connections, Wire};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::api::change_log::ChangeLog;
 use crate::api::control_port;
 use crate::api::metrics::{QdrantMetrics, cloudwatch};
 use crate::api::overview::peers::{PeersFile, Ports};
+use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::backup::restore::loader::ReplicaLoader;
 use crate::backup::restore_request::RestoreRequests;
@@ -155,6 +157,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     // This does no I/O yet, because an unreachable EFS would block startup.
     let place = store::open(&config.store, &config.aws).context("cannot set up the store")?;
     let backup_store = BackupStore::of(&config, Arc::clone(&place));
+    let changes = ChangeLog::new(Arc::clone(&place), config.store_timeout);
     let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
     let mut store_records = StoreRecords::new(store, identity.task.as_str().into());
@@ -184,6 +187,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let waiting_tasks = WaitingTasks::default();
     let file_server = FileServer::new(backup_store.clone());
     let backup_requests = BackupRequests::new(&config, ours.client().clone());
+    let inventory = Inventory::new(&config, backup_store.clone());
     let sources = RestoreSources::new(&config, backup_store.clone());
     let restore_requests = RestoreRequests::new(&config, ours.client().clone(), sources.clone());
     let suspension = ours.suspension().clone();
@@ -219,10 +223,13 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
             config.qdrant.api_key.clone(),
         ),
         backup_requests,
+        inventory,
         restore_requests,
         sources,
         monitoring: control_port::Monitoring {
             read_only_key: config.qdrant.read_only_api_key.clone(),
+            jwt_rbac: config.qdrant.jwt_rbac,
+            changes,
             canary,
             qdrant: QdrantMetrics::new(qdrant_client.clone()),
             ports,

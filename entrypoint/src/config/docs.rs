@@ -60,6 +60,7 @@ of a Qdrant setting is an error; any other unknown name is a warning.
 |---|---|
 | `QDRANT__SERVICE__ALT_API_KEY` | An alternate key, for [key rotation](security.md#rotate-the-api-key). An empty key counts as unset. |
 | `QDRANT__SERVICE__READ_ONLY_API_KEY` | Also grants access to the status page and `/metrics`. Requires a read-write key as well. |
+| `QDRANT__SERVICE__JWT_RBAC` | The management API then also accepts JWTs with global access. |
 | `QDRANT__SERVICE__HOST` | Use `::` on an IPv6-only network. |
 | `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | Required for restores. Tasks that start with a restore enable it until they are replaced. |
 | `QDRANT__STORAGE__*_PATH` | The storage and temporary directories must be private to the task. Neither they nor the snapshots directory may be inside the store. Qdrant empties `tmp` in all three at startup. |

@@ -320,6 +320,8 @@ variables! {
     read_only_api_key: Option<Secret> = QDRANT_READ_ONLY_KEY key("QDRANT__SERVICE__READ_ONLY_API_KEY",
         "A read-only API key, which also grants access to the status page and /metrics. It requires a read-write \
         key as well, without which the cluster cannot form.");
+    jwt_rbac: bool = QDRANT_JWT_RBAC var("QDRANT__SERVICE__JWT_RBAC", Group::Qdrant, || false,
+        "Whether Qdrant and the management API accept JWTs that are signed with an API key.");
 
     @sections { certificates: Certificates }
     @computed {

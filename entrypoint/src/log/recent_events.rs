@@ -19,9 +19,11 @@ const LONGEST: usize = 1000;
 const LEFT_OUT: [&str; 2] = ["record", "plan"];
 
 /// A buffered log event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[schema(as = Event)]
 pub(crate) struct Line {
     /// When the event was logged, according to this task's clock.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// `INFO`, `WARN` or `ERROR`.
     pub level: String,

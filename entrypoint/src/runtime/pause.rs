@@ -18,12 +18,15 @@ const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
 pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The body of `POST /v1/pause`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = PauseRequest)]
 pub(crate) struct Request {
     /// The person or system that requests the pause.
     pub owner: String,
     pub reason: String,
+    /// How long the pause lasts, up to seven days.
+    #[schema(minimum = 1, maximum = 604_800)]
     pub seconds: u64,
 }
 

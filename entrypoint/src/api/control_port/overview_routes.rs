@@ -1,9 +1,9 @@
-//! The monitoring routes: status page, metrics, overview, events, peers and canary. Any task serves them, and forwards
-//! a request to the leader if only the leader has the data.
+//! The monitoring routes: status page, metrics, status, plan, overview, events, peers and canary. Any task serves them,
+//! and forwards a request to the leader if only the leader has the data.
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
@@ -13,9 +13,10 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use qdrant_api::wire::Broken;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::Shared;
+use super::{Caller, OwnerQuery, Shared};
+use crate::api::change_log::ChangeLog;
 use crate::api::metrics;
 use crate::api::metrics::QdrantMetrics;
 use crate::api::overview::peers;
@@ -25,17 +26,23 @@ use crate::canary::Canary;
 use crate::config::Secret;
 use crate::log::recent_events;
 use crate::platform::tls::Tls;
+use crate::repair::shown_plan;
 
 /// The timeout of a forwarded request that the leader serves from memory.
 pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a forwarded canary request. It is long because a run waits for several consensus operations.
 const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The request with which a task forwards a canary run to the leader.
+pub(super) const FORWARDED_CANARY: &str = "/v1/canary?own=true";
 
 /// State for the monitoring routes.
 #[derive(Clone)]
 pub(crate) struct Monitoring {
     /// Grants access to the read-only routes.
     pub read_only_key: Option<Secret>,
+    /// Whether Qdrant accepts JWTs, and therefore the management API too.
+    pub jwt_rbac: bool,
+    pub changes: ChangeLog,
     pub canary: Canary,
     /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantMetrics,
@@ -50,7 +57,7 @@ pub(crate) struct Monitoring {
 pub(super) async fn page() -> Response {
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
-        (CONTENT_SECURITY_POLICY, page::POLICY),
+        (CONTENT_SECURITY_POLICY, page::POLICY.as_str()),
         // The page can change with every deployment.
         (CACHE_CONTROL, "no-cache"),
     ];
@@ -67,19 +74,72 @@ pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], samples.text()).into_response()
 }
 
+/// Shows the state and the alarms of the task that responds.
+#[utoipa::path(get, path = "/v1/status", responses(
+    (status = 200, description = "The output of `entrypoint status --json`.", body = Object),
+))]
+pub(super) async fn status(State(shared): State<Shared>) -> Response {
+    Json(&shared.shared_status.borrow().status).into_response()
+}
+
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PlanQuery {
+    /// Return the leader's plan, also from a follower.
+    #[serde(default)]
+    leader: bool,
+}
+
+/// Shows the next repairs on the leader, and names the leader on a follower.
+#[utoipa::path(get, path = "/v1/plan", params(PlanQuery), responses(
+    (status = 200, description = "The plan, or null if there is none yet.", body = Option<Object>),
+    (status = 502, description = "The leader is unreachable."),
+))]
+pub(super) async fn plan(State(shared): State<Shared>, Query(query): Query<PlanQuery>) -> Response {
+    if query.leader
+        && let Some(answer) =
+            forward_to_leader(&shared, Method::GET, "/v1/plan", FORWARD_TIMEOUT).await
+    {
+        return match from_leader(answer) {
+            Ok(plan) => Json(plan).into_response(),
+            Err(why) => (StatusCode::BAD_GATEWAY, format!("{why}\n")).into_response(),
+        };
+    }
+    let shared_status = shared.shared_status.borrow();
+    let mut plan = shown_plan::of_follower(&shared_status.status)
+        .unwrap_or_else(|| shared_status.status.controller.plan.clone());
+    if let Some(plan) = plan.as_object_mut() {
+        plan.insert(
+            "divergence".to_owned(),
+            shared_status.status.comparison.divergence.clone(),
+        );
+    }
+    Json(plan).into_response()
+}
+
 /// Query parameters of the routes that may be forwarded to the leader.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
 pub(super) struct ForwardQuery {
     /// Respond locally, even if another task is the leader. This prevents forwarding loops.
     #[serde(default)]
-    own: bool,
+    pub own: bool,
 }
 
+/// Shows the whole cluster, as the status page does.
+#[utoipa::path(get, path = "/v1/overview", params(ForwardQuery), responses(
+    (status = 200, description = "The leader's view, or this task's with the reason in `unknown`.", body = Object),
+))]
 pub(super) async fn overview(
     State(shared): State<Shared>,
     Query(query): Query<ForwardQuery>,
 ) -> Response {
     let mut ours = overview::of(&shared.shared_status.borrow().status);
+    if let Some(fields) = ours.as_object_mut() {
+        let monitoring = &shared.backups.monitoring;
+        let ports = json!({"http": monitoring.ports.http, "control": monitoring.control_port});
+        fields.insert("ports".to_owned(), ports);
+    }
     if query.own {
         return Json(ours).into_response();
     }
@@ -90,26 +150,32 @@ pub(super) async fn overview(
         FORWARD_TIMEOUT,
     )
     .await
+    .map(from_leader)
     {
         None => Json(ours).into_response(),
-        Some(Ok((_, theirs))) if theirs.is_object() => Json(theirs).into_response(),
-        Some(answer) => {
-            let why = match answer {
-                Ok((code, _)) => format!("the leader task returned HTTP {code}"),
-                Err(why) => format!("the leader task is unreachable: {why:#}"),
-            };
+        Some(Ok(theirs)) => Json(theirs).into_response(),
+        Some(Err(why)) => {
             if let Some(fields) = ours.as_object_mut() {
-                fields.insert("unknown".to_owned(), why.into());
+                fields.insert("unknown".to_owned(), why.to_string().into());
             }
             Json(ours).into_response()
         }
     }
 }
 
+/// Lists the recent events of the task that responds.
+#[utoipa::path(get, path = "/v1/events", responses(
+    (status = 200, description = "The events, oldest first.", body = Vec<recent_events::Line>),
+))]
 pub(super) async fn events() -> Response {
     Json(recent_events::lines()).into_response()
 }
 
+/// Lists every node with its zone, address and readiness.
+#[utoipa::path(get, path = "/v1/peers", responses(
+    (status = 200, description = "The output of `entrypoint peers --json`.", body = Object),
+    (status = 503, description = "The task is not a cluster member."),
+))]
 pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     match peers::of(
         &shared.shared_status.borrow().status,
@@ -123,13 +189,28 @@ pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     }
 }
 
+/// Runs the canary now.
+#[utoipa::path(post, path = "/v1/canary", params(ForwardQuery, OwnerQuery), responses(
+    (status = 200, description = "The result of the run, which may have failed.", body = Object),
+    (status = 409, description = "The canary cannot run now."),
+    (status = 502, description = "The leader is unreachable."),
+))]
 pub(super) async fn canary(
     State(shared): State<Shared>,
+    caller: Caller,
     Query(query): Query<ForwardQuery>,
+    Query(by): Query<OwnerQuery>,
 ) -> Response {
-    if !query.own {
-        let path = "/v1/canary?own=true";
-        match forward_to_leader(&shared, Method::POST, path, CANARY_TIMEOUT).await {
+    let response = run_canary(&shared, query.own).await;
+    if response.status().is_success() {
+        caller.record(by.name(), "ran the canary").await;
+    }
+    response
+}
+
+async fn run_canary(shared: &Shared, own: bool) -> Response {
+    if !own {
+        match forward_to_leader(shared, Method::POST, FORWARDED_CANARY, CANARY_TIMEOUT).await {
             None => {}
             Some(Ok((code, Value::String(text)))) => return (code, text).into_response(),
             Some(Ok((code, outcome))) => return (code, Json(outcome)).into_response(),
@@ -144,9 +225,18 @@ pub(super) async fn canary(
     }
 }
 
+/// The JSON of the leader's successful response.
+fn from_leader(answer: Result<(StatusCode, Value)>) -> Result<Value> {
+    match answer {
+        Ok((StatusCode::OK, value)) if !value.is_string() => Ok(value),
+        Ok((code, _)) => bail!("the leader task returned HTTP {code}"),
+        Err(why) => bail!("the leader task is unreachable: {why:#}"),
+    }
+}
+
 /// Sends the request to the leader's control port. Returns `None` if this task is the leader or the leader is unknown.
 /// A response that is not JSON is returned as a string.
-async fn forward_to_leader(
+pub(super) async fn forward_to_leader(
     shared: &Shared,
     method: Method,
     path: &str,

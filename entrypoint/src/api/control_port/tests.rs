@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use axum::extract::Path;
+use axum::extract::{Path, State};
 use axum::http::{Request, request};
 use axum::routing::get as get_route;
+use axum::{Json, Router};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::api::change_log::ChangeLog;
+use crate::api::grpc_health;
 use crate::backup::BackupStore;
 use crate::config::Config;
 use crate::runtime::status::Status;
@@ -55,6 +58,9 @@ async fn start(
 pub(crate) fn watching(qdrant: &Client) -> Monitoring {
     Monitoring {
         read_only_key: Some(Secret::new("reader")),
+        jwt_rbac: true,
+        // No directory can be created below a file, so this store always fails.
+        changes: ChangeLog::new(Arc::new(DirectoryStore::new("/dev/null/store")), TIMEOUT),
         canary: crate::canary::Canary::new(
             qdrant.clone(),
             crate::config::Period::Off,
@@ -72,12 +78,24 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
 }
 
 /// Starts a control port in front of the given Qdrant, configured with `env`.
-async fn serve_with(
+pub(super) async fn serve_with(
     shared_status: SharedStatus,
     keys: &[&str],
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
+) -> (String, watch::Sender<SharedStatus>) {
+    serve_adjusted(shared_status, keys, timeout, qdrant, env, |_| ()).await
+}
+
+/// Like [`serve_with`], but lets the test replace handles.
+pub(super) async fn serve_adjusted(
+    shared_status: SharedStatus,
+    keys: &[&str],
+    timeout: Duration,
+    qdrant: Client,
+    env: &[(&str, &str)],
+    adjust: impl FnOnce(&mut BackupHandles),
 ) -> (String, watch::Sender<SharedStatus>) {
     let (sender, reader) = watch::channel(shared_status);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
@@ -89,9 +107,19 @@ async fn serve_with(
     let backup_store = BackupStore::new(Arc::new(nothing), timeout, crate::backup::OPEN);
     let sources = RestoreSources::new(&config(env), backup_store.clone());
     let restoring = RestoreRequests::new(&config(env), qdrant.clone(), sources.clone());
+    let inventory = Inventory::new(&config(env), backup_store.clone());
     let file_server = FileServer::new(backup_store);
     let loader = ReplicaLoader::new(qdrant.clone(), 0, None);
-    let watching = watching(&qdrant);
+    let mut handles = BackupHandles {
+        file_server,
+        loader,
+        backup_requests: asking,
+        inventory,
+        restore_requests: restoring,
+        sources,
+        monitoring: watching(&qdrant),
+    };
+    adjust(&mut handles);
     tokio::spawn(serve(
         listener,
         reader,
@@ -99,19 +127,12 @@ async fn serve_with(
         timeout,
         qdrant,
         WaitingTasks::default(),
-        BackupHandles {
-            file_server,
-            loader,
-            backup_requests: asking,
-            restore_requests: restoring,
-            sources,
-            monitoring: watching,
-        },
+        handles,
     ));
     (base, sender)
 }
 
-async fn get(url: String, header: Option<(&str, &str)>) -> (u16, String) {
+pub(super) async fn get(url: String, header: Option<(&str, &str)>) -> (u16, String) {
     let mut request = Request::get(url);
     if let Some((name, value)) = header {
         request = request.header(name, value);
@@ -119,7 +140,7 @@ async fn get(url: String, header: Option<(&str, &str)>) -> (u16, String) {
     sent(request, "").await
 }
 
-async fn sent(request: request::Builder, body: &str) -> (u16, String) {
+pub(super) async fn sent(request: request::Builder, body: &str) -> (u16, String) {
     let wire = Wire::new(Connections::single(), None).unwrap();
     let request = request.body(Bytes::copy_from_slice(body.as_bytes()));
     let answer = wire.send(request.unwrap(), TIMEOUT).await.unwrap();
@@ -221,10 +242,11 @@ async fn the_read_only_key_allows_only_reads() {
 
 #[tokio::test]
 async fn the_page_needs_no_key_and_contains_no_data() {
-    let (base, _board) = start(shared_status(), &["key"], TIMEOUT).await;
+    let (base, board) = start(shared_status(), &["key"], TIMEOUT).await;
+    board.send_modify(|board| board.status.service = "tenant-42".into());
     let (code, page) = get(format!("{base}/"), None).await;
     assert_eq!((code, page.as_str()), (200, crate::api::page::HTML));
-    assert!(!page.contains("vectors"), "the name of the service");
+    assert!(!page.contains("tenant-42"), "the name of the service");
 }
 
 #[tokio::test]
@@ -249,6 +271,9 @@ async fn the_plan_of_a_follower_names_the_leader() {
     let body: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(body["steward"], json!(false));
     assert!(text.contains("peer 7 at http://127.0.0.1:6335"), "{text}");
+    let (code, text) = get(format!("{base}/v1/plan?leader=true"), None).await;
+    assert_eq!(code, 502);
+    assert!(text.contains("the leader task is unreachable"), "{text}");
     // A leader that has not planned yet is not described as a follower.
     sender.send_modify(|shared_status| shared_status.status.peer_id = Some(leader));
     assert_eq!(get(format!("{base}/v1/plan"), None).await.1, "null");
@@ -329,6 +354,10 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
         keys.lock().unwrap().insert(key, value);
         result(json!(true))
     };
+    let delete = move |State(keys): State<Keys>, Path(key): Path<String>| async move {
+        keys.lock().unwrap().remove(&key);
+        result(json!(true))
+    };
     let notes = move || async move { result(json!({"collections": [{"name": "notes"}]})) };
     let telemetry = move || async move { result(json!({"collections": {"collections": []}})) };
     let aliases = move || async move { result(json!({"aliases": []})) };
@@ -336,7 +365,10 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
         .route("/collections", get_route(notes))
         .route("/telemetry", get_route(telemetry))
         .route("/aliases", get_route(aliases))
-        .route("/cluster/metadata/keys/{key}", get_route(read).put(write))
+        .route(
+            "/cluster/metadata/keys/{key}",
+            get_route(read).put(write).delete(delete),
+        )
         .with_state(keys.clone());
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
@@ -345,7 +377,7 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
     (client, keys)
 }
 
-async fn post(url: String, key: &str, body: &str) -> (u16, String) {
+pub(super) async fn post(url: String, key: &str, body: &str) -> (u16, String) {
     let request = Request::post(url).header("api-key", key);
     sent(request.header("content-type", "application/json"), body).await
 }

@@ -1,0 +1,164 @@
+//! Records who changed what and from where, and serves that record.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use jiff::Timestamp;
+use planner::ids::{StoreId, TaskId};
+use serde::Deserialize;
+use tokio::sync::oneshot;
+
+use super::access::Credential;
+use super::limits::{OWNER_BYTES, REASON_BYTES, is_control};
+use super::{Shared, origin};
+use crate::api::change_log::{Change, ChangeLog};
+use crate::events;
+
+/// How long a response waits for the change log, so that the client's next request normally finds its change there.
+const WRITE_WAIT: Duration = Duration::from_secs(1);
+
+/// Names the operator on routes that have no body.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct OwnerQuery {
+    /// The person or system that makes the change.
+    owner: Option<String>,
+}
+
+impl OwnerQuery {
+    pub(super) fn name(&self) -> &str {
+        let owner = self.owner.as_deref().map(str::trim);
+        owner.filter(|name| !name.is_empty()).unwrap_or("unknown")
+    }
+}
+
+/// The client of a route that needs manage access.
+#[derive(Clone)]
+pub(super) struct Caller {
+    credential: Credential,
+    from: IpAddr,
+    /// Recorded because a client with a direct connection can send any `X-Forwarded-For`.
+    via: Option<IpAddr>,
+    /// Another task forwarded the request, and records it.
+    is_forwarded: bool,
+    log: ChangeLog,
+    task: TaskId,
+    store: Option<StoreId>,
+}
+
+impl Caller {
+    pub(super) fn new(
+        shared: &Shared,
+        credential: Credential,
+        peer: SocketAddr,
+        headers: &HeaderMap,
+        is_forwarded: bool,
+    ) -> Self {
+        let peer = peer.ip().to_canonical();
+        let client = origin::forwarded_for(headers);
+        let status = &shared.shared_status.borrow().status;
+        Self {
+            credential,
+            from: client.unwrap_or(peer),
+            via: client.map(|_| peer),
+            is_forwarded,
+            log: shared.backups.monitoring.changes.clone(),
+            task: status.task.clone(),
+            store: status.store_id.clone(),
+        }
+    }
+
+    /// Logs a change that was made, and adds it to the change log. A store outage does not fail the request.
+    pub(super) async fn record(&self, owner: &str, what: &str) {
+        if self.is_forwarded {
+            return;
+        }
+        let change = Change {
+            at: Timestamp::now(),
+            owner: one_line(owner, OWNER_BYTES),
+            credential: one_line(&self.credential.to_string(), OWNER_BYTES),
+            from: self.from.to_string(),
+            via: self.via.map(|proxy| proxy.to_string()),
+            what: one_line(what, 2 * REASON_BYTES),
+        };
+        tracing::info!(
+            event = events::CHANGE,
+            owner = change.owner,
+            credential = change.credential,
+            from = change.from,
+            via = change.via,
+            "{} {}",
+            change.owner,
+            change.what
+        );
+        let (writing, written) = oneshot::channel();
+        tokio::spawn(self.clone().store(change, writing));
+        // The write continues after the timeout, and reports its own failure.
+        let _ = tokio::time::timeout(WRITE_WAIT, written).await;
+    }
+
+    /// Drops `writing` when the write has ended.
+    async fn store(self, change: Change, writing: oneshot::Sender<()>) {
+        let appended = self.log.append(&change, self.task, self.store).await;
+        drop(writing);
+        if let Err(why) = appended {
+            tracing::warn!(
+                event = events::CHANGE_LOG_FAILED,
+                "Cannot add to the change log in the store that {} {}: {why:#}",
+                change.owner,
+                change.what
+            );
+        } else if let Err(why) = self.log.prune().await {
+            tracing::warn!(
+                event = events::CHANGE_LOG_FAILED,
+                "Cannot delete old entries of the change log: {why:#}"
+            );
+        }
+    }
+}
+
+impl FromRequestParts<Shared> for Caller {
+    type Rejection = (StatusCode, &'static str);
+
+    async fn from_request_parts(parts: &mut Parts, _: &Shared) -> Result<Self, Self::Rejection> {
+        let why = "this route cannot make changes\n";
+        let caller = parts.extensions.get::<Self>().cloned();
+        caller.ok_or((StatusCode::INTERNAL_SERVER_ERROR, why))
+    }
+}
+
+/// Escapes control characters, and shortens the text to about `longest` bytes.
+fn one_line(text: &str, longest: usize) -> String {
+    let mut line = String::new();
+    for character in text.chars() {
+        if line.len() >= longest {
+            line.push('…');
+            break;
+        }
+        match is_control(character) {
+            true => line.extend(character.escape_default()),
+            false => line.push(character),
+        }
+    }
+    line
+}
+
+/// Lists the latest changes that operators made through any task.
+#[utoipa::path(get, path = "/v1/changes", responses(
+    (status = 200, description = "The changes, newest first.", body = Vec<Change>),
+    (status = 503, description = "The store is unreadable."),
+))]
+pub(super) async fn changes(State(shared): State<Shared>) -> Response {
+    match shared.backups.monitoring.changes.latest().await {
+        Ok(changes) => Json(changes).into_response(),
+        Err(why) => {
+            let why = format!("cannot read the change log in the store: {why:#}\n");
+            (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+        }
+    }
+}

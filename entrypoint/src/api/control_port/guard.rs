@@ -1,0 +1,101 @@
+//! Decides whether a request reaches its handler.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use super::access::{Access, Credential};
+use super::overview_routes::FORWARDED_CANARY;
+use super::refusal::Refusal;
+use super::{Caller, Shared, limits, origin};
+
+/// Who may call a route, and which limits apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Policy {
+    /// Needs no credential.
+    Open,
+    /// Needs read access. It is cheap enough for polling.
+    Read,
+    /// Needs read access. It reads many files in the store, so its rate is limited.
+    ReadStore,
+    /// Needs manage access. Its rate and its body are limited.
+    Manage,
+    /// A route between tasks or for backup files. It needs an API key and a direct connection.
+    Internal,
+}
+
+pub(super) async fn guard(
+    State((shared, policy)): State<(Shared, Policy)>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    if policy == Policy::Open {
+        return Ok(next.run(request).await);
+    }
+    let credential = authorize(&shared, policy, &request)?;
+    // The task that forwarded a request has already counted it, and records it.
+    let is_forwarded = credential.is_used_by_tasks()
+        && !origin::is_proxied(request.headers())
+        && request.uri().path_and_query().map(|target| target.as_str()) == Some(FORWARDED_CANARY);
+    let rate = match (policy, credential.access()) {
+        (Policy::Manage, _) if !is_forwarded => Some(&shared.rates.changes),
+        (Policy::ReadStore, Access::Manage) => Some(&shared.rates.store_reads_of_managers),
+        (Policy::ReadStore, _) => Some(&shared.rates.store_reads_of_readers),
+        _ => None,
+    };
+    if let Some(rate) = rate {
+        rate.take(Instant::now())?;
+    }
+    if policy != Policy::Manage {
+        return Ok(next.run(request).await);
+    }
+    let mut request = limits::checked(request).await?;
+    let caller = Caller::new(&shared, credential, peer, request.headers(), is_forwarded);
+    request.extensions_mut().insert(caller);
+    // The server drops this future if the client disconnects. A change must not stop halfway or go unrecorded.
+    let finished = tokio::spawn(next.run(request)).await;
+    Ok(finished.unwrap_or_else(|error| {
+        let why = format!("the request failed and may have taken effect: {error}\n");
+        (StatusCode::INTERNAL_SERVER_ERROR, why).into_response()
+    }))
+}
+
+fn authorize(shared: &Shared, policy: Policy, request: &Request) -> Result<Credential, Refusal> {
+    if policy == Policy::Internal && origin::is_proxied(request.headers()) {
+        return Err(Refusal::Internal);
+    }
+    // This also protects a cluster that has no key. Plain reads need no check: without CORS headers, a browser hides
+    // the response from another origin.
+    if policy != Policy::Read && origin::is_cross_origin(request) {
+        return Err(Refusal::CrossOrigin);
+    }
+    let credential = Credential::of(shared, request.headers());
+    if matches!(policy, Policy::Read | Policy::ReadStore) {
+        return credential.map_err(Refusal::CannotRead);
+    }
+    let credential = credential.map_err(Refusal::CannotManage)?;
+    let is_enough = match policy {
+        Policy::Internal => credential.is_used_by_tasks(),
+        _ => credential.access() == Access::Manage,
+    };
+    match is_enough {
+        true => Ok(credential),
+        false => Err(Refusal::TooLittleAccess),
+    }
+}
+
+/// Keeps browsers from caching a response or guessing its type.
+pub(super) async fn add_headers(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers
+        .entry(CACHE_CONTROL)
+        .or_insert(HeaderValue::from_static("no-store"));
+    response
+}

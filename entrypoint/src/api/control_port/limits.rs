@@ -1,0 +1,144 @@
+//! The limits on the size and the rate of operators' requests.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::extract::{Query, Request};
+use axum::http::header::CONTENT_LENGTH;
+use http_body_util::LengthLimitError;
+use serde_json::{Map, Value};
+
+use super::OwnerQuery;
+use super::refusal::Refusal;
+
+pub(super) const BODY_KIB: usize = 64;
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const OWNER_BYTES: usize = 200;
+pub(super) const REASON_BYTES: usize = 1000;
+pub(super) const CHANGES_PER_MINUTE: u32 = 60;
+pub(super) const STORE_READS_PER_MINUTE: u32 = 120;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A task's rate limits. Clients with read access have their own, so that they cannot lock out an operator.
+pub(super) struct Rates {
+    pub changes: Rate,
+    pub store_reads_of_managers: Rate,
+    pub store_reads_of_readers: Rate,
+}
+
+impl Default for Rates {
+    fn default() -> Self {
+        Self {
+            changes: Rate::new(CHANGES_PER_MINUTE),
+            store_reads_of_managers: Rate::new(STORE_READS_PER_MINUTE),
+            store_reads_of_readers: Rate::new(STORE_READS_PER_MINUTE),
+        }
+    }
+}
+
+/// A token bucket that holds one minute's requests.
+pub(super) struct Rate {
+    per_minute: u32,
+    full_at: Mutex<Instant>,
+}
+
+impl Rate {
+    fn new(per_minute: u32) -> Self {
+        Self {
+            per_minute,
+            full_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Counts a request, unless it is refused.
+    pub(super) fn take(&self, now: Instant) -> Result<(), Refusal> {
+        let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = now.max(*full_at) + MINUTE / self.per_minute;
+        let wait = next.saturating_duration_since(now + MINUTE);
+        if !wait.is_zero() {
+            return Err(Refusal::TooMany {
+                per_minute: self.per_minute,
+                retry_after: wait.as_secs() + u64::from(wait.subsec_nanos() > 0),
+            });
+        }
+        *full_at = next;
+        Ok(())
+    }
+}
+
+/// Reads the whole body, and checks it and the owner and reason in it.
+pub(super) async fn checked(request: Request) -> Result<Request, Refusal> {
+    let (parts, body) = request.into_parts();
+    let limit = BODY_KIB * 1024;
+    let announced = parts.headers.get(CONTENT_LENGTH);
+    let announced = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    if announced.is_some_and(|length| length > limit) {
+        return Err(Refusal::TooLarge);
+    }
+    let body = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, limit))
+        .await
+        .map_err(|_| Refusal::TooSlow)?
+        .map_err(|error| match error.into_inner() {
+            error if error.is::<LengthLimitError>() => Refusal::TooLarge,
+            error => Refusal::Unreadable(error.to_string()),
+        })?;
+    let Query(query) = Query::<OwnerQuery>::try_from_uri(&parts.uri)
+        .map_err(|error| Refusal::Unreadable(error.body_text()))?;
+    check_text("owner", query.name(), OWNER_BYTES)?;
+    if !body.is_empty() {
+        let fields: Map<String, Value> = serde_json::from_slice(&body).map_err(|error| {
+            Refusal::Unreadable(format!("the body must be a JSON object: {error}"))
+        })?;
+        for (field, longest) in [("owner", OWNER_BYTES), ("reason", REASON_BYTES)] {
+            if let Some(Value::String(text)) = fields.get(field) {
+                check_text(field, text, longest)?;
+            }
+        }
+    }
+    Ok(Request::from_parts(parts, Body::from(body)))
+}
+
+/// Owners and reasons are stored, and later appear in many log lines and on terminals, also those of older releases.
+fn check_text(field: &'static str, text: &str, longest: usize) -> Result<(), Refusal> {
+    match text.len() > longest || text.contains(is_control) {
+        true => Err(Refusal::Text { field, longest }),
+        false => Ok(()),
+    }
+}
+
+/// Whether the character can start a line, send a command to a terminal or reorder the text around it.
+pub(super) fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_allows_a_burst_and_refills_despite_refused_requests() {
+        let rate = Rate::new(6);
+        let start = Instant::now();
+        let wait = |second| match rate.take(start + Duration::from_secs(second)) {
+            Ok(()) => 0,
+            Err(Refusal::TooMany { retry_after, .. }) => retry_after,
+            Err(other) => panic!("{other}"),
+        };
+        assert_eq!([0; 7].map(wait), [0, 0, 0, 0, 0, 0, 10]);
+        assert_eq!([9, 10, 10].map(wait), [1, 0, 10]);
+        assert_eq!([3600; 7].map(wait), [0, 0, 0, 0, 0, 0, 10]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_of_unknown_length_is_limited_in_size_and_time() {
+        type Piece = std::io::Result<&'static str>;
+        let endless = Body::from_stream(futures::stream::repeat_with(|| Piece::Ok("        ")));
+        let refusal = checked(Request::new(endless)).await.unwrap_err();
+        assert!(matches!(refusal, Refusal::TooLarge), "{refusal}");
+        let stalled = Body::from_stream(futures::stream::pending::<Piece>());
+        let refusal = checked(Request::new(stalled)).await.unwrap_err();
+        assert!(matches!(refusal, Refusal::TooSlow), "{refusal}");
+    }
+}

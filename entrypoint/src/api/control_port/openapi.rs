@@ -1,0 +1,164 @@
+//! The OpenAPI description. Handlers describe their own responses; this module adds what follows from a route's
+//! [`Policy`].
+
+use axum::Json;
+use serde_json::{Map, Value, json};
+use utoipa::OpenApi;
+
+use super::guard::Policy;
+use super::limits::{
+    BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, OWNER_BYTES, REASON_BYTES, STORE_READS_PER_MINUTE,
+};
+use super::{
+    access, catalog_routes, changes, overview_routes, pause_routes, restore_routes, routes,
+};
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Qdrant cluster management API",
+        description = "Any task serves these routes, also while no task is ready. Errors are one line of plain text."
+    ),
+    paths(
+        openapi,
+        access::access,
+        changes::changes,
+        overview_routes::status,
+        overview_routes::plan,
+        overview_routes::overview,
+        overview_routes::events,
+        overview_routes::peers,
+        overview_routes::canary,
+        pause_routes::set_pause,
+        pause_routes::end_pause,
+    )
+)]
+struct Api;
+
+/// Returns this description.
+#[utoipa::path(get, path = "/v1/openapi.json", responses(
+    (status = 200, description = "An OpenAPI 3.1 document.", body = Object),
+))]
+pub(super) async fn openapi() -> Json<Value> {
+    Json(document())
+}
+
+pub(super) fn document() -> Value {
+    let mut api = Api::openapi();
+    api.merge(catalog_routes::Api::openapi());
+    api.merge(restore_routes::Api::openapi());
+    // Cargo.toml names no authors, which would otherwise appear as an empty contact.
+    api.info.contact = None;
+    if let Some(mut alias) = api.paths.paths.get("/v1/backups").cloned() {
+        for operation in [&mut alias.get, &mut alias.post].into_iter().flatten() {
+            operation.operation_id = operation.operation_id.take().map(|id| id + "_as_set");
+            operation.deprecated = Some(utoipa::openapi::Deprecated::True);
+        }
+        api.paths.paths.insert("/v1/sets".to_owned(), alias);
+    }
+    let mut document = json!(api);
+    for route in routes::all() {
+        let method = route.method.as_str().to_ascii_lowercase();
+        let pointer = format!("/paths/{}/{method}", route.path.replace('/', "~1"));
+        if let Some(Value::Object(operation)) = document.pointer_mut(&pointer) {
+            complete(operation, route.policy);
+        }
+    }
+    if let Some(Value::Object(schemas)) = document.pointer_mut("/components/schemas") {
+        schemas.values_mut().for_each(limit_texts);
+    }
+    if let Some(Value::Object(components)) = document.get_mut("components") {
+        let schemes = json!({
+            "api_key": {"type": "apiKey", "in": "header", "name": "api-key",
+                "description": "One of Qdrant's API keys, or a Qdrant JWT with global access."},
+            "bearer": {"type": "http", "scheme": "bearer", "description": "The same credentials as a bearer token."},
+        });
+        components.insert("securitySchemes".to_owned(), schemes);
+    }
+    document
+}
+
+/// Adds the limits of `owner` and `reason` to a request body's schema. Only those forbid additional properties.
+fn limit_texts(schema: &mut Value) {
+    if schema.get("additionalProperties") != Some(&Value::Bool(false)) {
+        return;
+    }
+    for (field, longest) in [("owner", OWNER_BYTES), ("reason", REASON_BYTES)] {
+        if let Some(Value::Object(text)) = schema.pointer_mut(&format!("/properties/{field}")) {
+            text.insert("minLength".to_owned(), json!(1));
+            text.insert("maxLength".to_owned(), json!(longest));
+            text.insert("pattern".to_owned(), json!(r"^[^\x00-\x1f\x7f-\x9f]*$"));
+        }
+    }
+}
+
+/// Adds the security requirement and the refusals to an operation.
+fn complete(operation: &mut Map<String, Value>, policy: Policy) {
+    // The default tag is the name of the handler's module.
+    operation.remove("tags");
+    let security = match policy {
+        Policy::Open => json!([{}, {"api_key": []}, {"bearer": []}]),
+        _ => json!([{"api_key": []}, {"bearer": []}]),
+    };
+    operation.insert("security".to_owned(), security);
+    let mut refusals = refusals(policy);
+    if operation.contains_key("parameters") {
+        refusals.push((400, "A parameter is invalid.".to_owned()));
+    }
+    if operation.contains_key("requestBody") {
+        refusals.push((415, "The content type is not application/json.".to_owned()));
+        refusals.push((422, "A field is missing, unknown or invalid.".to_owned()));
+    }
+    let Some(Value::Object(responses)) = operation.get_mut("responses") else {
+        return;
+    };
+    for (code, why) in refusals {
+        let key = code.to_string();
+        let own = responses.get(&key).and_then(|own| own.get("description"));
+        let description = match own.and_then(Value::as_str) {
+            Some(own) => format!("{own} {why}"),
+            None => why,
+        };
+        responses.insert(key, json!({"description": description}));
+    }
+    for (code, response) in responses {
+        let Value::Object(response) = response else {
+            continue;
+        };
+        let text = json!({"text/plain": {"schema": {"type": "string"}}});
+        response.entry("content").or_insert(text);
+        if code == "429" {
+            let seconds = json!({"description": "Seconds to wait.", "schema": {"type": "integer"}});
+            response.insert("headers".to_owned(), json!({"Retry-After": seconds}));
+        }
+    }
+}
+
+fn refusals(policy: Policy) -> Vec<(u16, String)> {
+    let needs = |level| (401, format!("The request lacks {level} access."));
+    let origin = (403, "The request comes from another origin.".to_owned());
+    let rate = |limit| {
+        let why = format!("The task has received more than {limit} such requests a minute.");
+        (429, why)
+    };
+    match policy {
+        Policy::Open | Policy::Internal => Vec::new(),
+        Policy::Read => vec![needs("read")],
+        Policy::ReadStore => vec![needs("read"), origin, rate(STORE_READS_PER_MINUTE)],
+        Policy::Manage => {
+            let invalid = format!(
+                "The body is not a JSON object, `owner` exceeds {OWNER_BYTES} bytes, `reason` exceeds {REASON_BYTES} \
+                 bytes, or either contains a control character."
+            );
+            let seconds = BODY_TIMEOUT.as_secs();
+            vec![
+                (400, invalid),
+                needs("manage"),
+                origin,
+                (408, format!("The body did not arrive within {seconds} s.")),
+                (413, format!("The body exceeds {BODY_KIB} KiB.")),
+                rate(CHANGES_PER_MINUTE),
+            ]
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The routes that pause and resume the controller.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+
+use super::{Caller, OwnerQuery, Shared};
+use crate::events;
+use crate::runtime::pause::{self, PauseError};
+
+/// Pauses the controller, replacing any existing pause.
+#[utoipa::path(post, path = "/v1/pause", request_body = pause::Request, responses(
+    (status = 200, description = "The controller is paused until the given time."),
+    (status = 400, description = "The owner or the reason is empty, or the duration is out of range."),
+    (status = 503, description = "Qdrant is unreachable or has no quorum."),
+))]
+pub(super) async fn set_pause(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Json(request): Json<pause::Request>,
+) -> (StatusCode, String) {
+    let (owner, reason) = (request.owner.clone(), request.reason.clone());
+    match pause::set(&shared.qdrant, request).await {
+        Ok(until) => {
+            tracing::warn!(
+                event = events::PAUSED,
+                owner,
+                "Controller paused until {until}: {reason}"
+            );
+            let what = format!("paused the controller until {until:.0}: {reason}");
+            caller.record(&owner, &what).await;
+            (StatusCode::OK, format!("paused until {until}\n"))
+        }
+        Err(error) => refused(&error),
+    }
+}
+
+/// Resumes the controller.
+#[utoipa::path(delete, path = "/v1/pause", params(OwnerQuery), responses(
+    (status = 200, description = "The controller is not paused."),
+    (status = 503, description = "Qdrant is unreachable or has no quorum."),
+))]
+pub(super) async fn end_pause(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Query(by): Query<OwnerQuery>,
+) -> (StatusCode, String) {
+    match pause::end(&shared.qdrant).await {
+        Ok(()) => {
+            tracing::info!(event = events::RESUMED, "Controller resumed");
+            caller.record(by.name(), "resumed the controller").await;
+            (StatusCode::OK, "resumed\n".to_owned())
+        }
+        Err(error) => refused(&error),
+    }
+}
+
+fn refused(error: &PauseError) -> (StatusCode, String) {
+    let code = match error {
+        PauseError::Invalid(_) => StatusCode::BAD_REQUEST,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (code, format!("{}\n", crate::log::chain(error)))
+}

@@ -1,0 +1,115 @@
+//! Every route of the control port, with its access policy.
+
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::routing::{self, MethodRouter};
+
+use super::guard::{self, Policy};
+use super::{
+    Shared, access, catalog_routes, changes, health_routes, internal_routes, openapi,
+    overview_routes, pause_routes, restore_routes,
+};
+use crate::api::grpc_health;
+use crate::backup::restore::loader;
+use crate::backup::{serve_file, serve_other_store};
+use crate::repair::content::digest;
+
+pub(super) struct Route {
+    pub method: Method,
+    pub path: &'static str,
+    pub policy: Policy,
+    handler: MethodRouter<Shared>,
+}
+
+#[rustfmt::skip]
+pub(super) fn all() -> Vec<Route> {
+    use Policy::{Internal, Manage, Open, Read, ReadStore};
+    vec![
+        // The status page contains no data. It fetches the data with the user's key.
+        get("/", Open, overview_routes::page),
+        // The load balancer routes `/` to Qdrant, so the page needs a second path.
+        get("/status", Open, overview_routes::page),
+        get("/livez", Open, health_routes::livez),
+        get("/readyz", Open, health_routes::readyz),
+        post(grpc_health::ROUTE, Open, health_routes::grpc_ready),
+        get("/metrics", Read, overview_routes::metrics),
+
+        get("/v1/openapi.json", Open, openapi::openapi),
+        get("/v1/access", Open, access::access),
+        get("/v1/changes", ReadStore, changes::changes),
+        get("/v1/status", Read, overview_routes::status),
+        get("/v1/plan", Read, overview_routes::plan),
+        get("/v1/overview", Read, overview_routes::overview),
+        get("/v1/events", Read, overview_routes::events),
+        get("/v1/peers", Read, overview_routes::peers),
+        post("/v1/canary", Manage, overview_routes::canary),
+        post("/v1/pause", Manage, pause_routes::set_pause),
+        delete("/v1/pause", Manage, pause_routes::end_pause),
+
+        get("/v1/catalog", ReadStore, catalog_routes::list),
+        get("/v1/catalog/{backup}", ReadStore, catalog_routes::details),
+        post("/v1/catalog/{backup}/pin", Manage, catalog_routes::pin),
+        delete("/v1/catalog/{backup}/pin", Manage, catalog_routes::unpin),
+        post("/v1/verifications", Manage, catalog_routes::verify),
+        get("/v1/backups", Read, catalog_routes::requested_backup),
+        post("/v1/backups", Manage, catalog_routes::request_backup),
+        // The first release's name for `/v1/backups`.
+        get("/v1/sets", Read, catalog_routes::requested_backup),
+        post("/v1/sets", Manage, catalog_routes::request_backup),
+        get("/v1/backup-requests/{token}", Read, catalog_routes::request_progress),
+        get("/v1/restores", Read, restore_routes::progress),
+        post("/v1/restores", Manage, restore_routes::start),
+        delete("/v1/restores", Manage, restore_routes::cancel),
+
+        get("/v1/hello", Internal, internal_routes::report),
+        post(digest::ROUTE, Internal, internal_routes::digests),
+        post(loader::ROUTE, Internal, internal_routes::replica_loads),
+        get("/v1/backups/{*file}", Internal, internal_routes::backup_file),
+        get(serve_file::ROUTE, Internal, internal_routes::backup_file),
+        get(serve_other_store::ROUTE, Internal, internal_routes::other_store_file),
+    ]
+}
+
+pub(super) fn router(shared: Shared) -> Router {
+    let mut router = Router::new();
+    for route in all() {
+        let guard = from_fn_with_state((shared.clone(), route.policy), guard::guard);
+        router = router.route(route.path, route.handler.route_layer(guard));
+    }
+    router
+        .layer(map_response(guard::add_headers))
+        .with_state(shared)
+}
+
+fn get<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T, Shared>) -> Route {
+    Route {
+        method: Method::GET,
+        path,
+        policy,
+        handler: routing::get(handler),
+    }
+}
+
+fn post<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T, Shared>) -> Route {
+    Route {
+        method: Method::POST,
+        path,
+        policy,
+        handler: routing::post(handler),
+    }
+}
+
+fn delete<T: 'static>(
+    path: &'static str,
+    policy: Policy,
+    handler: impl Handler<T, Shared>,
+) -> Route {
+    Route {
+        method: Method::DELETE,
+        path,
+        policy,
+        handler: routing::delete(handler),
+    }
+}
