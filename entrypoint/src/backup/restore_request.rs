@@ -230,8 +230,8 @@ impl RestoreRequests {
         }
     }
 
-    /// Validates the request and, unless it is a dry run, records it. With `expected_lost`, refuses a request that would
-    /// lose or delete any other collection.
+    /// Validates the request and, unless it is a dry run, records it. With `expected_lost`, refuses a request that
+    /// would lose or delete any other collection.
     ///
     /// # Errors
     /// The request is invalid or conflicts with the current state, or the result of the write is unknown.

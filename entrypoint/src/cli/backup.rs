@@ -5,20 +5,24 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use axum::http::Method;
+use jiff::Timestamp;
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::ids::BackupId;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::backup_table;
 use super::control_port::{CATALOG, ControlPort, EMPTY, parse};
-use super::output::{out, outln, print_json};
+use super::output::{errln, one_line, out, outln, print_json};
+use super::{backup_table, user};
+use crate::api::change_log::{Change, ChangeLog};
 use crate::backup::BackupStore;
 use crate::backup::inventory::{Catalog, Inventory, ListedBackup};
 use crate::backup::pin::{Wish, pinned, unpinned};
 use crate::config::Config;
 use crate::store::records::StoreRecords;
 use crate::store::{self, Store, StoreHandle};
+
+const COMMAND_LINE: &str = "command line";
 
 /// Prints every backup with its retention decision.
 pub(super) async fn list(port: &ControlPort, json: bool) -> Result<()> {
@@ -68,7 +72,10 @@ struct Done {
 pub(super) async fn pin(port: &ControlPort, request: &Wish) -> Result<String> {
     if let ControlPort::Local(config) = port {
         let (store, ours) = open(config).await?;
-        return pinned(&store, &ours, request).await;
+        let done = pinned(&store, &ours, request).await?;
+        let what = format!("pinned backup {}: {}", request.backup, request.reason);
+        record_change(config, &request.owner, &what).await;
+        return Ok(done);
     }
     let path = format!("/v1/catalog/{}/pin", request.backup);
     let body = json!({"owner": request.owner, "reason": request.reason});
@@ -82,18 +89,42 @@ pub(super) async fn pin(port: &ControlPort, request: &Wish) -> Result<String> {
 pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String> {
     if let ControlPort::Local(config) = port {
         let (store, ours) = open(config).await?;
-        return unpinned(&store, &ours, backup).await;
+        let done = unpinned(&store, &ours, backup).await?;
+        record_change(config, &user(), &format!("unpinned backup {backup}")).await;
+        return Ok(done);
     }
     let path = port.with_owner(&format!("/v1/catalog/{backup}/pin"));
     let answer = port.request(Method::DELETE, &path, EMPTY, CATALOG).await?;
     Ok(parse::<Done>(answer)?.done)
 }
 
+/// Adds a change that bypassed the control port to the change log. The change has taken effect even if this fails.
+async fn record_change(config: &Config, owner: &str, what: &str) {
+    let change = Change {
+        at: Timestamp::now(),
+        owner: one_line(owner),
+        credential: "access to the store".to_owned(),
+        from: COMMAND_LINE.to_owned(),
+        via: None,
+        what: one_line(what),
+    };
+    let appended = async {
+        let log = ChangeLog::new(
+            store::open(&config.store, &config.aws)?,
+            config.store_timeout,
+        );
+        log.append(&change, TaskId::from(COMMAND_LINE), None).await
+    };
+    if let Err(why) = appended.await {
+        errln!("entrypoint: cannot add the change to the change log: {why:#}");
+    }
+}
+
 /// Opens the store and reads its ID, which distinguishes this cluster's backups from foreign ones.
 async fn open(config: &Config) -> Result<(BackupStore, StoreId)> {
     let store = store::open(&config.store, &config.aws)?;
     let records = StoreHandle::new(Arc::clone(&store) as Arc<dyn Store>, config.store_timeout);
-    let id = StoreRecords::new(records, TaskId::from("command line"))
+    let id = StoreRecords::new(records, TaskId::from(COMMAND_LINE))
         .store_id()
         .await?;
     let id = id.context("no cluster has initialized this store yet")?;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use axum::http::{Method, StatusCode};
-use jiff::{SignedDuration, Timestamp};
-use serde::Deserialize;
+use jiff::SignedDuration;
 
 use super::control_port::{ControlPort, EMPTY, has_status, parse};
 use super::output::{errln, out, outln};
 use super::table;
+use crate::api::change_log::Change;
 use crate::events;
 use crate::log::recent_events::Line;
 
@@ -17,16 +17,6 @@ use crate::log::recent_events::Line;
 const CHANGES_TIMEOUT: Duration = Duration::from_secs(5);
 /// A change and its log event are recorded within this time of each other.
 const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(2);
-
-/// An item of `GET /v1/changes`.
-#[derive(Deserialize)]
-struct Change {
-    at: Timestamp,
-    owner: String,
-    credential: String,
-    from: String,
-    what: String,
-}
 
 pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
     let (mut text, mut lines): (_, Vec<Line>) = port.get("/v1/events").await?;

@@ -1,5 +1,5 @@
-//! Prints a command's output. Control characters are escaped, because names, reasons and responses could contain terminal
-//! escape sequences. Unlike the standard macros, these do not panic on a closed pipe (as with `| head`).
+//! Prints a command's output. Control characters are escaped, because names, reasons and responses could contain
+//! terminal escape sequences. Unlike the standard macros, these do not panic on a closed pipe (as with `| head`).
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -54,8 +54,8 @@ pub(super) fn one_line(text: &str) -> String {
     escaped(&text.replace(['\r', '\n'], " "))
 }
 
-/// Escapes control characters, except line feeds and tabs, and the characters that reorder text. The notation is that of
-/// JSON, so JSON output keeps its meaning.
+/// Escapes control characters, except line feeds and tabs, and the characters that reorder text. The notation is
+/// that of JSON, so JSON output keeps its meaning.
 fn escaped(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! `entrypoint restore`: requests a restore through the control port, prints what it will do, and optionally waits for it.
+//! `entrypoint restore`: requests a restore, prints what it will do, and optionally waits for it.
 
 use anyhow::Result;
 use axum::http::Method;
@@ -93,7 +93,10 @@ fn describe_decision(decision: &RestoreDecision, dry_run: bool) -> String {
     };
     match decision.what {
         DecidedRestore::Use(backup) if dry_run => {
-            format!("Would restore all collections from backup {backup}{lost}")
+            let time = backup.time();
+            format!(
+                "Would restore all collections from backup {backup}{lost}; writes after {time} would be lost"
+            )
         }
         DecidedRestore::AcceptLoss if dry_run => {
             format!("Would accept the loss and serve the remaining collections{lost}")

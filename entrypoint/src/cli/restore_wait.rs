@@ -19,26 +19,29 @@ use crate::backup::restore_request::{RestoreReport, Taken};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the leader's answers must lack the restore's record before that is accepted.
 const CONFIRMATIONS: usize = 3;
-/// How long the record may be missing from all answers if none of them is known to be the leader's.
-const MISSING_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many answers may lack the record if the leader's are not among them. Older releases do not mark those.
+const MAX_MISSING: usize = 120;
+/// How long the leader may still report why it waited for the decision that has just been recorded.
+const DECISION_DELAY: Duration = Duration::from_secs(5);
 
 /// A status line, and the result once the restore has ended.
 type Status = (String, Option<Result<()>>);
 
 /// Waits for as long as the restore takes, and returns its last status line.
 pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
-    let progress = Progress::new();
-    let (mut missing_since, mut confirmations) = (None, 0);
+    let (progress, began) = (Progress::new(), Instant::now());
+    let (mut misses, mut confirmations) = (0, 0);
     loop {
         let answer = port.request(Method::GET, ROUTE, EMPTY, COMMIT).await;
         match answer.and_then(parse::<RestoreReport>) {
             Ok(report) => {
                 let (is_own_record, mut status) = status_of(&report, taken);
                 if is_own_record || !port.is_remote() {
-                    (missing_since, confirmations) = (None, 0);
+                    (misses, confirmations) = (0, 0);
                 } else {
                     confirmations += usize::from(report.from_leader);
-                    if missing_since.get_or_insert_with(Instant::now).elapsed() > MISSING_TIMEOUT {
+                    misses += 1;
+                    if misses > MAX_MISSING {
                         status = missing();
                     } else if !report.from_leader || confirmations < CONFIRMATIONS {
                         status = (
@@ -49,6 +52,9 @@ pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
                 }
                 match status {
                     (line, Some(result)) => return result.map(|()| line),
+                    _ if report.needs_decision.is_some() && began.elapsed() < DECISION_DELAY => {
+                        progress.line("Waiting for the leader to apply the decision");
+                    }
                     (line, None) => match activity(port, &report).await {
                         doing if doing.is_empty() => progress.line(&line),
                         doing => progress.line(&format!("{line}; {doing}")),

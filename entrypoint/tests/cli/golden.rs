@@ -158,6 +158,9 @@ async fn output_requests_and_exit_codes_match_the_golden_file() {
         )
         .unwrap();
     }
+    // One pin and one unpin succeeded.
+    let changes = Path::new(&store).join("changes").read_dir().unwrap();
+    assert_eq!(changes.count(), 2);
     let recorded = recorded("commands.txt", &current);
     for (recorded, current) in recorded.split("\n$ ").zip(current.split("\n$ ")) {
         assert_eq!(current, recorded);

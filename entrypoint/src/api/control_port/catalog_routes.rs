@@ -306,7 +306,7 @@ pub(super) async fn requested_backup(State(shared): State<Shared>) -> Response {
 #[into_params(parameter_in = Query)]
 pub(super) struct RequestTime {
     /// The request's `at`.
-    #[param(value_type = String, example = "2026-12-27T05:19:49Z")]
+    #[param(value_type = String, format = DateTime, example = "2026-12-27T05:19:49Z")]
     at: Utc,
 }
 

@@ -1,4 +1,5 @@
-//! Lists all backups with their retention decisions. The controller evaluates retention again before it deletes anything.
+//! Lists all backups with their retention decisions. The controller evaluates retention again before it deletes
+//! anything.
 
 use anyhow::Result;
 use planner::backup::catalog::{BackupState, KnownBackup};
@@ -12,7 +13,8 @@ use super::Inventory;
 use super::labels::Labels;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::error::Rejected;
-use crate::backup::pin;
+use crate::backup::{pin, retention_settings};
+use crate::config::Config;
 
 /// The response of `GET /v1/catalog`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -43,10 +45,8 @@ pub(crate) struct ListedBackup {
 
 impl Inventory {
     /// Fails if backups are disabled, because there is then no retention policy to apply.
-    pub(crate) fn ensure_enabled(config: &crate::config::Config) -> Result<()> {
-        crate::backup::retention_settings(config)
-            .map(drop)
-            .ok_or_else(disabled)
+    pub(crate) fn ensure_enabled(config: &Config) -> Result<()> {
+        retention_settings(config).map(drop).ok_or_else(disabled)
     }
 
     /// Reads all backups and applies the retention policy to them.

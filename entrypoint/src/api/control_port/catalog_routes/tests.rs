@@ -24,6 +24,7 @@ use crate::store::{DirectoryStore, Op};
 
 /// A manual backup of the collection `notes`, which has one point.
 pub(in crate::api::control_port) const BACKUP: &str = "20261227T051949Z";
+const STORE_ID: &str = "f60dec7b4ba0434ba4409df3abf3cfad";
 const TOKEN: &str = "9c38067c17134faba5c600ddd344a0cf";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -53,7 +54,7 @@ impl Task {
         let sources = RestoreSources::new(&config, backup_store);
         let restore_requests = RestoreRequests::new(&config, qdrant.clone(), sources);
         let mut status = shared_status();
-        status.status.store_id = Some("f60dec7b4ba0434ba4409df3abf3cfad".into());
+        status.status.store_id = Some(STORE_ID.into());
         status.status.oldest_qdrant =
             planner::observed::Observed::Known("1.19.0-standin".to_owned());
         let (base, status) = serve_adjusted(status, &["key"], TIMEOUT, qdrant, &[], |handles| {
@@ -214,6 +215,24 @@ async fn pins_are_recorded_as_changes_and_a_dry_run_keeps_the_pin() {
             format!("ann pinned backup {BACKUP}: upgrade")
         ]
     );
+}
+
+#[tokio::test]
+async fn a_dry_run_warns_if_only_the_pin_keeps_a_backup() {
+    let task = Task::without_qdrant(1).await;
+    let pin = json!({"owner": "ann", "reason": "upgrade"});
+    assert_eq!(
+        task.send(&format!("POST /v1/catalog/{BACKUP}/pin"), pin)
+            .await
+            .0,
+        200
+    );
+    let tombstone = json!({"format": 1, "set": BACKUP, "cluster": STORE_ID, "at": "2026-12-27T06:00:00Z",
+        "task": "t", "why": "expired"});
+    std::fs::write(task.file("tombstone.json"), tombstone.to_string()).unwrap();
+    let unpin = format!("DELETE /v1/catalog/{BACKUP}/pin?dry_run=true");
+    let (_, dry_run) = task.send(&unpin, Value::Null).await;
+    assert_eq!(dry_run["would_delete"], true, "{dry_run}");
 }
 
 #[tokio::test]
