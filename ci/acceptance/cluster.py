@@ -24,6 +24,7 @@ STORE = f"{SNAPSHOTS}/.cluster"
 VARIABLES = {
     "ENTRYPOINT_CLUSTER_SIZE": str(TASKS),
     "QDRANT__SERVICE__READ_ONLY_API_KEY": READ_ONLY_KEY,
+    "AWS_EC2_METADATA_DISABLED": "true",
     "ENTRYPOINT_BACKUP_INTERVAL": "24h",
     # With the defaults, a total loss is recognized only after four minutes.
     "ENTRYPOINT_HEARTBEAT": "500ms",
@@ -43,8 +44,9 @@ class Cluster:
     def __init__(self, stack: ExitStack, folder: Path) -> None:
         self.tasks: list[str] = []
         self._numbers = itertools.count()
-        for kind in ("network", "volume"):
-            docker(kind, "create", NAME)
+        # The tasks can reach nothing outside their network.
+        for kind, *options in (("network", "--internal"), ("volume",)):
+            docker(kind, "create", *options, NAME)
             stack.callback(docker, kind, "rm", NAME)
         stack.callback(self._destroy_tasks)
         self.balancer = Balancer(folder)

@@ -6,11 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 import requests
 
 from balancer import target_group
-from cluster import STORE, Cluster
+from cluster import STORE, TASKS, Cluster
 from containers import KEY, address_of, docker
 
 
@@ -40,8 +39,16 @@ def test_only_the_described_routes_reach_the_control_port(cluster: Cluster, back
         assert target_group(path) == "RestTargets", path
 
 
-@pytest.mark.usefixtures("backup")
-def test_the_api_behaves_as_described(cluster: Cluster, tmp_path: Path) -> None:
-    schemathesis = [sys.executable, "-m", "schemathesis.cli", "run", f"{cluster.url}/v1/openapi.json"]
-    options = [f"--tls-verify={cluster.balancer.certificate}", f"--header=api-key: {KEY}", "--max-examples=10"]
-    subprocess.run([*schemathesis, *options], cwd=tmp_path, check=True, timeout=900)  # noqa: S603
+def test_the_api_behaves_as_described(cluster: Cluster, backup: str, tmp_path: Path) -> None:
+    description = cluster.call("GET", "/v1/openapi.json")
+    # This field makes a task contact the store that it names.
+    del description["components"]["schemas"]["StartRestore"]["properties"]["from"]
+    (tmp_path / "api.json").write_text(json.dumps(description))
+    (tmp_path / "schemathesis.toml").write_text(f'[parameters]\n"path.backup" = "{backup}"\n')
+    run = [sys.executable, "-m", "schemathesis.cli", "run", "api.json", f"--url={cluster.url}", "--max-examples=10"]
+    run += [f"--tls-verify={cluster.balancer.certificate}", f"--header=api-key: {KEY}"]
+    # The schema cannot express every reason for a 400: an impossible date in an ID, or fields that exclude each other.
+    run += ["--exclude-checks=positive_data_acceptance"]
+    # Unthrottled, most changes would be refused with 429 before they reach their handler.
+    for selection in (["--include-method=GET"], ["--exclude-method=GET", f"--rate-limit={60 * TASKS}/m"]):
+        subprocess.run([*run, *selection], cwd=tmp_path, check=True, timeout=900)  # noqa: S603
