@@ -208,6 +208,7 @@ impl Restore<'_, RestoreProgress> {
             );
         }
         if verify_first {
+            self.context.show_needs_decision(None);
             context.verify(&manifest).await?;
         }
         for (name, from) in &older {

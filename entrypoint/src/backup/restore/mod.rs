@@ -35,6 +35,8 @@ mod missing_data;
 mod other_store;
 mod outcome;
 mod progress;
+#[cfg(test)]
+mod tests;
 
 use std::time::{Duration, Instant};
 

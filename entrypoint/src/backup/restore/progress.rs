@@ -91,6 +91,10 @@ impl<'a> Progress<'a> {
                 let more = before
                     .insert(peer, now)
                     .map_or(0, |then| now.saturating_sub(then));
+                if more > 0 {
+                    // Whatever stalled the previous step is over, and this one may run for hours.
+                    self.context.show_needs_decision(None);
+                }
                 let mut state = self.state();
                 state.loaded = state.loaded.saturating_add(more);
             }

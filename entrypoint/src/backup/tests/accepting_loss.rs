@@ -92,7 +92,7 @@ async fn qdrant(counts: Counts, keys: Keys) -> Client {
 }
 
 /// The leader of a cluster that has not finished forming, so the automatic choice of a backup waits.
-fn leader() -> LeaderContext {
+pub(crate) fn leader() -> LeaderContext {
     LeaderContext {
         local_peer: Peer {
             liveness: Liveness::Alive,
@@ -141,7 +141,7 @@ fn decision(what: DecidedRestore) -> RestoreDecision {
 }
 
 /// A disaster recovery that has not chosen a backup yet. The store has one intact backup.
-struct Recovery {
+pub(crate) struct Recovery {
     bench: Bench,
     keys: Keys,
     requests: RestoreRequests,
@@ -180,6 +180,17 @@ impl Recovery {
         let (recovery, restorer) = Self::new(counts).await;
         recovery.put(DECISION_KEY, &decision(DecidedRestore::AcceptLoss));
         (recovery, restorer)
+    }
+
+    /// A recovery that has chosen the backup and restored nothing yet.
+    pub(crate) async fn begun() -> (Self, Restorer) {
+        let (recovery, restorer) = Self::new(UNCOUNTED).await;
+        recovery.put(RESTORE_KEY, &everything::begun(&waiting(), &intact()));
+        (recovery, restorer)
+    }
+
+    pub(crate) fn fail_next_read(&self) {
+        self.bench.store.inject(Op::Read, Fault::ErrorBefore);
     }
 
     fn put(&self, key: &str, record: &impl Serialize) {
@@ -354,8 +365,7 @@ async fn the_loss_of_the_store_is_accepted_after_the_timeout() {
 
 #[tokio::test]
 async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
-    let (recovery, mut restorer) = Recovery::new(UNCOUNTED).await;
-    recovery.put(RESTORE_KEY, &everything::begun(&waiting(), &intact()));
+    let (recovery, mut restorer) = Recovery::begun().await;
     recovery.request().await.unwrap();
     recovery.bench.store.inject(Op::List, Fault::ErrorBefore);
     restorer.step().await;

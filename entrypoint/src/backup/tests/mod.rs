@@ -3,7 +3,7 @@
 //! ([`files`]), serving them ([`lend`]), checking them ([`check`], [`verifying`]), catalog freshness ([`looking`]), the
 //! restic repository ([`repository`], [`increments`]), S3 ([`s3`]) and `--accept-loss` ([`accepting_loss`]).
 
-mod accepting_loss;
+pub(super) mod accepting_loss;
 mod backups;
 mod check;
 mod files;
