@@ -409,19 +409,21 @@ impl RestoreRequests {
         }
         decision.lost = match catalog {
             Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),
-            // The store may be permanently lost, so do not wait for it. List the losses from the restore record.
+            // The store may be permanently lost, so do not wait for it.
             Err(RequestError::Unread(why)) => {
                 tracing::warn!(
                     "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
                 );
-                let wanted = record.collections.keys();
-                wanted
-                    .filter(|name| !kept.contains(name))
-                    .cloned()
-                    .collect()
+                BTreeSet::new()
             }
             Err(why) => return Err(why),
         };
+        // The catalog omits the collections of a backup that it cannot read.
+        let unrestored = record
+            .collections
+            .keys()
+            .filter(|name| !kept.contains(name));
+        decision.lost.extend(unrestored.cloned());
         if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &decision) {
             return conflict(why);
         }

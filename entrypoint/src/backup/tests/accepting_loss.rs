@@ -373,3 +373,13 @@ async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
     let listed = recovery.bench.backup_store.backups().await;
     assert!(listed.is_err(), "the step has listed the backups");
 }
+
+#[tokio::test]
+async fn the_loss_includes_the_collections_of_an_unreadable_backup() {
+    let (recovery, _) = Recovery::begun().await;
+    recovery.fail_next_read();
+    let Taken::Wish(decision) = recovery.request().await.unwrap() else {
+        panic!("the request is not a decision");
+    };
+    assert_eq!(decision.lost, [intact().collections[0].name.clone()].into());
+}
