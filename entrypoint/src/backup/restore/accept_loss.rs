@@ -1,13 +1,14 @@
-//! Applies `--accept-loss` during disaster recovery, unless the cluster would start empty beside an intact backup.
+//! Applies `--accept-loss` during disaster recovery, unless it would lose more than the operator was shown, or the
+//! cluster would start empty beside an intact backup.
 //!
 //! The task that received the request may not have checked this: it could not read the store, or it runs an earlier
-//! release. The store may also have changed since.
+//! release. The store or the progress may also have changed since.
 
 use std::time::Duration;
 
 use planner::backup::restore::decision::{self, RestoreDecision};
 use planner::obstacle::Obstacle;
-use planner::records::RestoreProgress;
+use planner::records::{CollectionProgress, RestoreProgress};
 use tokio::time::Instant;
 
 use super::PAUSE;
@@ -41,8 +42,23 @@ impl Restore<'_, RestoreProgress> {
         Ok(true)
     }
 
-    /// Why the loss is needless, if it is.
+    /// Why the loss is unconfirmed or needless, if it is.
     async fn refusal(&self, request: &RestoreDecision) -> StepResult<Option<Obstacle>> {
+        let unconfirmed: Vec<_> = self
+            .record
+            .collections
+            .iter()
+            .filter(|(_, at)| !matches!(at, CollectionProgress::Done { .. }))
+            .filter(|(name, _)| !request.lost.contains(name))
+            .map(|(name, _)| name.to_string())
+            .collect();
+        if !unconfirmed.is_empty() {
+            let why = format!(
+                "it would also lose {}, which it did not list: repeat the request to accept that loss too",
+                unconfirmed.join(", ")
+            );
+            return Ok(Some(why.into()));
+        }
         if decision::has_chosen_or_restored(&self.record) {
             return Ok(None);
         }

@@ -383,3 +383,27 @@ async fn the_loss_includes_the_collections_of_an_unreadable_backup() {
     };
     assert_eq!(decision.lost, [intact().collections[0].name.clone()].into());
 }
+
+#[tokio::test]
+async fn a_request_that_would_lose_more_than_it_lists_is_discarded_and_can_be_repeated() {
+    let (recovery, mut restorer) = Recovery::begun().await;
+    let (pending, name) = (
+        everything::begun(&waiting(), &intact()),
+        &intact().collections[0].name,
+    );
+    recovery.put(RESTORE_KEY, &everything::done(&pending, name, "uuid"));
+    recovery.request().await.unwrap();
+    recovery.put(RESTORE_KEY, &pending);
+    restorer.step().await;
+    assert!(!recovery.is_accepted());
+    assert_eq!(recovery.stored_request(), None);
+    let activity = recovery.activity();
+    assert!(
+        activity.contains(&format!("also lose {name}")),
+        "{activity}"
+    );
+
+    recovery.request().await.unwrap();
+    restorer.step().await;
+    assert!(recovery.is_accepted(), "{}", recovery.activity());
+}
