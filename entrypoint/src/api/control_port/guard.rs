@@ -25,7 +25,9 @@ pub(super) enum Policy {
     ReadStore,
     /// Needs manage access. Its rate and its body are limited.
     Manage,
-    /// A route between tasks or for backup files. It needs an API key and a direct connection.
+    /// A backup file. It needs an API key.
+    Download,
+    /// A route between tasks. It needs an API key, and must not come through a load balancer.
     Internal,
 }
 
@@ -81,7 +83,7 @@ fn authorize(shared: &Shared, policy: Policy, request: &Request) -> Result<Crede
     }
     let credential = credential.map_err(Refusal::CannotManage)?;
     let is_enough = match policy {
-        Policy::Internal => credential.is_used_by_tasks(),
+        Policy::Download | Policy::Internal => credential.is_used_by_tasks(),
         _ => credential.access() == Access::Manage,
     };
     match is_enough {

@@ -293,14 +293,17 @@ async fn another_origin_changes_nothing_even_without_a_key() {
 }
 
 #[tokio::test]
-async fn only_internal_routes_are_hidden_from_a_load_balancer() {
+async fn only_internal_routes_are_refused_through_a_load_balancer() {
     let task = Task::start(&["key"], |_| ()).await;
-    let hidden = super::refusal::Refusal::Internal.to_string();
+    let downloads = ["/v1/backups/{*file}", "/v1/sets/{*file}"];
+    let refusal = super::refusal::Refusal::Internal.to_string();
     for name in ["x-forwarded-for", "x-forwarded-proto", "forwarded"] {
         for (method, path, passes) in TABLE {
             let reply = task.send(method, path, &[KEY, (name, "x")], "").await;
-            let is_hidden = reply.code == 404 && reply.text.trim() == hidden;
-            assert_eq!(is_hidden, *passes == INTERNAL, "{method} {path} {name}");
+            let is_refused = reply.code == 403 && reply.text.trim() == refusal;
+            let is_internal = *passes == INTERNAL && !downloads.contains(path);
+            let expected = is_internal && name == "x-forwarded-for";
+            assert_eq!(is_refused, expected, "{method} {path} {name}");
         }
     }
 }

@@ -142,7 +142,7 @@ fn refusals(policy: Policy) -> Vec<(u16, String)> {
         (429, why)
     };
     match policy {
-        Policy::Open | Policy::Internal => Vec::new(),
+        Policy::Open | Policy::Download | Policy::Internal => Vec::new(),
         Policy::Read => vec![needs("read")],
         Policy::ReadStore => vec![needs("read"), origin, rate(STORE_READS_PER_MINUTE)],
         Policy::Manage => {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use axum::http::header::{FORWARDED, HOST, ORIGIN};
+use axum::http::header::{HOST, ORIGIN};
 
 /// Whether a browser sent the request for a page of another origin. Other clients send neither header.
 pub(super) fn is_cross_origin(request: &Request) -> bool {
@@ -27,11 +27,10 @@ pub(super) fn is_cross_origin(request: &Request) -> bool {
         .is_some_and(|((_, origin), host)| origin.eq_ignore_ascii_case(host))
 }
 
-/// Whether the request passed a load balancer or another proxy.
+/// Whether the request passed a load balancer. Other forwarding headers do not count, because a sidecar proxy adds
+/// them to requests between tasks.
 pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
-    headers
-        .keys()
-        .any(|name| name == FORWARDED || name.as_str().starts_with("x-forwarded-"))
+    headers.contains_key("x-forwarded-for")
 }
 
 /// The client's address according to the last proxy. Earlier entries are whatever the client sent.

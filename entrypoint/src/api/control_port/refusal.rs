@@ -34,8 +34,8 @@ pub(super) enum Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (code, header) = match self {
-            Self::Internal => (StatusCode::NOT_FOUND, None),
-            Self::CrossOrigin => (StatusCode::FORBIDDEN, None),
+            // Not 404, from which discovery concludes that no entrypoint listens on the port.
+            Self::Internal | Self::CrossOrigin => (StatusCode::FORBIDDEN, None),
             Self::CannotRead(_) | Self::CannotManage(_) | Self::TooLittleAccess => (
                 StatusCode::UNAUTHORIZED,
                 Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),

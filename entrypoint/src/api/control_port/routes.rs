@@ -25,7 +25,7 @@ pub(super) struct Route {
 
 #[rustfmt::skip]
 pub(super) fn all() -> Vec<Route> {
-    use Policy::{Internal, Manage, Open, Read, ReadStore};
+    use Policy::{Download, Internal, Manage, Open, Read, ReadStore};
     vec![
         // The status page contains no data. It fetches the data with the user's key.
         get("/", Open, overview_routes::page),
@@ -66,8 +66,8 @@ pub(super) fn all() -> Vec<Route> {
         get("/v1/hello", Internal, internal_routes::report),
         post(digest::ROUTE, Internal, internal_routes::digests),
         post(loader::ROUTE, Internal, internal_routes::replica_loads),
-        get("/v1/backups/{*file}", Internal, internal_routes::backup_file),
-        get(serve_file::ROUTE, Internal, internal_routes::backup_file),
+        get("/v1/backups/{*file}", Download, internal_routes::backup_file),
+        get(serve_file::ROUTE, Download, internal_routes::backup_file),
         get(serve_other_store::ROUTE, Internal, internal_routes::other_store_file),
     ]
 }
