@@ -3,6 +3,7 @@
 //! A blocked log driver must not stall the reconcile loop, or ECS would consider the task unhealthy. Lines therefore
 //! go through a bounded queue to a dedicated thread. If the queue is full, they are dropped and counted.
 
+pub(crate) mod printable;
 pub(crate) mod recent_events;
 
 use std::error::Error;
@@ -16,6 +17,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::config::{LogFormat, LogLevel};
+use crate::log::printable::OneLineFields;
 use crate::log::recent_events::Recent;
 
 /// The number of lines buffered while the log driver is blocked. A full queue typically takes well under 1 MiB.
@@ -51,7 +53,12 @@ pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
             .with(quiet)
             .with(Recent)
             .init(),
-        LogFormat::Text => builder.finish().with(quiet).with(Recent).init(),
+        LogFormat::Text => builder
+            .fmt_fields(OneLineFields)
+            .finish()
+            .with(quiet)
+            .with(Recent)
+            .init(),
     }
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!(event = crate::events::FAILED, "panic: {panic}");

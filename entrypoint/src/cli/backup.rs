@@ -12,13 +12,14 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::control_port::{CATALOG, ControlPort, EMPTY, parse};
-use super::output::{errln, one_line, out, outln, print_json};
+use super::output::{errln, out, outln, print_json};
 use super::{backup_table, user};
 use crate::api::change_log::{Change, ChangeLog};
 use crate::backup::BackupStore;
 use crate::backup::inventory::{Catalog, Inventory, ListedBackup};
 use crate::backup::pin::{Wish, pinned, unpinned};
 use crate::config::Config;
+use crate::log::printable::one_line;
 use crate::store::records::StoreRecords;
 use crate::store::{self, Store, StoreHandle};
 

@@ -6,6 +6,8 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use serde_json::Value;
 
+use crate::log::printable::{escaped, one_line};
+
 /// Like `print!`, for text that has several lines.
 macro_rules! out {
     ($($arg:tt)*) => { $crate::cli::output::to_stdout(format_args!($($arg)*)) };
@@ -49,25 +51,6 @@ pub(super) fn print_coloured(word: &'static str, colour: u8) {
     }
 }
 
-/// Makes text safe for a terminal, and joins its lines.
-pub(super) fn one_line(text: &str) -> String {
-    escaped(&text.replace(['\r', '\n'], " "))
-}
-
-/// Escapes control characters, except line feeds and tabs, and the characters that reorder text. The notation is
-/// that of JSON, so JSON output keeps its meaning.
-fn escaped(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for character in text.chars() {
-        let reorders = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        match reorders || (character.is_control() && !matches!(character, '\n' | '\t')) {
-            true => safe.push_str(&format!("\\u{:04x}", u32::from(character))),
-            false => safe.push(character),
-        }
-    }
-    safe
-}
-
 /// Writes to standard output. After a broken pipe the command continues, so that its exit code still reports the
 /// result. Any other error ends the process, so that a script does not mistake truncated output for a complete result.
 fn write(text: &str) {
@@ -81,19 +64,5 @@ fn write(text: &str) {
             std::process::exit(super::FAILURE.into());
         }
         _ => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escaping_leaves_no_control_sequence_and_keeps_the_meaning_of_json() {
-        let hostile = "é\u{1b}[2J\u{9b}0m\u{7f}\u{202e}\r\nx";
-        assert_eq!(one_line(hostile), r"é\u001b[2J\u009b0m\u007f\u202e  x");
-        let json = escaped(&Value::from(hostile).to_string());
-        assert!(!json.contains(char::is_control), "{json}");
-        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), hostile);
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::output::{errln, one_line};
+use super::output::errln;
+use crate::log::printable::one_line;
 
 const SPINNER: &str = "{spinner} {elapsed} {msg}";
 const BAR: &str = "{spinner} {elapsed} {msg}\n{wide_bar} {bytes}/{total_bytes}";

@@ -11,11 +11,14 @@ use planner::repair::cluster_view::Pause;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
+use crate::log::printable::short_line;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
 const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
 /// The maximum duration of an operator's pause. To pause the controller for longer, renew the pause.
 pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How many characters of the owner and of the reason appear in messages.
+pub(crate) const SHOWN: usize = 1000;
 
 /// The body of `POST /v1/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -104,8 +107,12 @@ fn in_force(
         Ok(record) => Ok(record
             .filter(|record| record.until > now)
             .map(|record| Pause {
-                owner: record.owner,
-                reason: format!("{} (until {})", record.reason, record.until),
+                owner: short_line(&record.owner, SHOWN),
+                reason: format!(
+                    "{} (until {})",
+                    short_line(&record.reason, SHOWN),
+                    record.until
+                ),
             })),
         Err(MetadataError::Invalid { key, why }) => Ok(Some(Pause {
             owner: "unknown".to_owned(),

@@ -14,13 +14,16 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 
 use super::access::Credential;
-use super::limits::{OWNER_BYTES, REASON_BYTES, is_control};
 use super::{Shared, origin};
 use crate::api::change_log::{Change, ChangeLog};
 use crate::events;
+use crate::log::printable::short_line;
 
 /// How long a response waits for the change log, so that the client's next request normally finds its change there.
 const WRITE_WAIT: Duration = Duration::from_secs(1);
+/// How many characters of a name and of a description are recorded.
+const LONGEST_NAME: usize = 200;
+const LONGEST_DESCRIPTION: usize = 2000;
 
 /// Names the operator on routes that have no body.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -80,11 +83,11 @@ impl Caller {
         }
         let change = Change {
             at: Timestamp::now(),
-            owner: one_line(owner, OWNER_BYTES),
-            credential: one_line(&self.credential.to_string(), OWNER_BYTES),
+            owner: short_line(owner, LONGEST_NAME),
+            credential: short_line(&self.credential.to_string(), LONGEST_NAME),
             from: self.from.to_string(),
             via: self.via.map(|proxy| proxy.to_string()),
-            what: one_line(what, 2 * REASON_BYTES),
+            what: short_line(what, LONGEST_DESCRIPTION),
         };
         tracing::info!(
             event = events::CHANGE,
@@ -130,22 +133,6 @@ impl FromRequestParts<Shared> for Caller {
         let caller = parts.extensions.get::<Self>().cloned();
         caller.ok_or((StatusCode::INTERNAL_SERVER_ERROR, why))
     }
-}
-
-/// Escapes control characters, and shortens the text to about `longest` bytes.
-fn one_line(text: &str, longest: usize) -> String {
-    let mut line = String::new();
-    for character in text.chars() {
-        if line.len() >= longest {
-            line.push('…');
-            break;
-        }
-        match is_control(character) {
-            true => line.extend(character.escape_default()),
-            false => line.push(character),
-        }
-    }
-    line
 }
 
 /// Lists the latest changes that operators made through any task.

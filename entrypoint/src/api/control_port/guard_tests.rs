@@ -309,33 +309,39 @@ async fn only_internal_routes_are_refused_through_a_load_balancer() {
 }
 
 #[tokio::test]
-async fn oversized_bodies_and_unprintable_names_are_refused() {
-    let task = Task::start(&["key"], |_| ()).await;
-    let pause = |owner: &str, reason: &str| {
-        json!({"owner": owner, "reason": reason, "seconds": 60}).to_string()
-    };
-    for (body, code, expected) in [
-        (pause(&"o".repeat(201), "r"), 400, "at most 200 bytes"),
-        (pause("o", &"r".repeat(1001)), 400, "at most 1000 bytes"),
-        (pause("o\nERROR forged", "r"), 400, "owner"),
-        (pause("o", "\u{1b}[2J"), 400, "reason"),
-        (pause("o", "\u{202e}r"), 400, "reason"),
-        (r#"["o\n","r",60]"#.to_owned(), 400, "JSON object"),
-    ] {
-        let reply = task.send("POST", "/v1/pause", &[KEY], &body).await;
-        assert_eq!(reply.code, code, "{}", reply.text);
-        assert!(reply.text.contains(expected), "{}", reply.text);
-    }
-    assert!(!task.is_paused());
-    let longest = pause(&"ü".repeat(100), &"<b>\"'".repeat(200));
+async fn any_owner_and_reason_are_accepted_and_shown_on_one_short_line() {
+    let root = tempfile::tempdir().unwrap();
+    let task = Task::with_store(root.path()).await;
+    let reason = format!("a\tmove\n\u{1b}[2J{}\n", "ü".repeat(5000));
+    let body = json!({"owner": "on\ncall\n", "reason": reason, "seconds": 60}).to_string();
+    let reply = task.send("POST", "/v1/pause", &[KEY], &body).await;
+    assert_eq!(reply.code, 200, "{}", reply.text);
     assert_eq!(
-        task.send("POST", "/v1/pause", &[KEY], &longest).await.code,
+        task.metadata.lock().unwrap()["entrypoint.pause"]["reason"],
+        reason
+    );
+    let change = task.changes(1).await.remove(0);
+    assert_eq!(change["owner"], "on call ");
+    let refused = task
+        .send("POST", "/v1/restores", &[KEY], r#"{"owner":"a\nb"}"#)
+        .await;
+    assert_eq!(refused.code, 409, "{}", refused.text);
+    for shown in [change["what"].as_str().unwrap(), refused.text.trim_end()] {
+        assert!(
+            shown.contains("move \\u001b[2Jü") && shown.contains("ü…"),
+            "{shown}"
+        );
+        assert!(!shown.contains('\n') && shown.len() < 2500, "{shown}");
+    }
+}
+
+#[tokio::test]
+async fn an_oversized_body_is_refused() {
+    let task = Task::start(&["key"], |_| ()).await;
+    assert_eq!(
+        task.send("POST", "/v1/pause", &[KEY], PAUSE).await.code,
         200
     );
-    let reply = task
-        .send("DELETE", "/v1/pause?owner=a%0Ab", &[KEY], "")
-        .await;
-    assert_eq!(reply.code, 400);
     // The announced length is refused before any of the body is sent.
     let reply = task
         .send(
@@ -409,7 +415,7 @@ async fn a_change_is_visible_from_another_task_with_who_what_and_from_where() {
     let [resumed, paused] = changes.as_slice() else {
         panic!("{changes:?}")
     };
-    let expected = json!({"at": resumed["at"], "owner": "ann", "credential": r"JWT for ci\n\u{1b}",
+    let expected = json!({"at": resumed["at"], "owner": "ann", "credential": r"JWT for ci \u001b",
         "from": "203.0.113.7", "via": "127.0.0.1", "what": "resumed the controller"});
     assert_eq!(*resumed, expected);
     let expected = json!({"at": paused["at"], "owner": "on call", "credential": "API key",

@@ -4,18 +4,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use axum::extract::{Query, Request};
+use axum::extract::Request;
 use axum::http::header::CONTENT_LENGTH;
 use http_body_util::LengthLimitError;
-use serde_json::{Map, Value};
 
-use super::OwnerQuery;
 use super::refusal::Refusal;
 
 pub(super) const BODY_KIB: usize = 64;
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-pub(super) const OWNER_BYTES: usize = 200;
-pub(super) const REASON_BYTES: usize = 1000;
 pub(super) const CHANGES_PER_MINUTE: u32 = 60;
 pub(super) const STORE_READS_PER_MINUTE: u32 = 120;
 
@@ -68,7 +64,7 @@ impl Rate {
     }
 }
 
-/// Reads the whole body, and checks it and the owner and reason in it.
+/// Reads the whole body, within the limits on its size and time.
 pub(super) async fn checked(request: Request) -> Result<Request, Refusal> {
     let (parts, body) = request.into_parts();
     let limit = BODY_KIB * 1024;
@@ -84,33 +80,7 @@ pub(super) async fn checked(request: Request) -> Result<Request, Refusal> {
             error if error.is::<LengthLimitError>() => Refusal::TooLarge,
             error => Refusal::Unreadable(error.to_string()),
         })?;
-    let Query(query) = Query::<OwnerQuery>::try_from_uri(&parts.uri)
-        .map_err(|error| Refusal::Unreadable(error.body_text()))?;
-    check_text("owner", query.name(), OWNER_BYTES)?;
-    if !body.is_empty() {
-        let fields: Map<String, Value> = serde_json::from_slice(&body).map_err(|error| {
-            Refusal::Unreadable(format!("the body must be a JSON object: {error}"))
-        })?;
-        for (field, longest) in [("owner", OWNER_BYTES), ("reason", REASON_BYTES)] {
-            if let Some(Value::String(text)) = fields.get(field) {
-                check_text(field, text, longest)?;
-            }
-        }
-    }
     Ok(Request::from_parts(parts, Body::from(body)))
-}
-
-/// Owners and reasons are stored, and later appear in many log lines and on terminals, also those of older releases.
-fn check_text(field: &'static str, text: &str, longest: usize) -> Result<(), Refusal> {
-    match text.len() > longest || text.contains(is_control) {
-        true => Err(Refusal::Text { field, longest }),
-        false => Ok(()),
-    }
-}
-
-/// Whether the character can start a line, send a command to a terminal or reorder the text around it.
-pub(super) fn is_control(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -6,9 +6,7 @@ use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
 
 use super::guard::Policy;
-use super::limits::{
-    BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, OWNER_BYTES, REASON_BYTES, STORE_READS_PER_MINUTE,
-};
+use super::limits::{BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, STORE_READS_PER_MINUTE};
 use super::{
     access, catalog_routes, changes, overview_routes, pause_routes, restore_routes, routes,
 };
@@ -64,9 +62,6 @@ pub(super) fn document() -> Value {
             complete(operation, route.policy);
         }
     }
-    if let Some(Value::Object(schemas)) = document.pointer_mut("/components/schemas") {
-        schemas.values_mut().for_each(limit_texts);
-    }
     if let Some(Value::Object(components)) = document.get_mut("components") {
         let schemes = json!({
             "api_key": {"type": "apiKey", "in": "header", "name": "api-key",
@@ -76,20 +71,6 @@ pub(super) fn document() -> Value {
         components.insert("securitySchemes".to_owned(), schemes);
     }
     document
-}
-
-/// Adds the limits of `owner` and `reason` to a request body's schema. Only those forbid additional properties.
-fn limit_texts(schema: &mut Value) {
-    if schema.get("additionalProperties") != Some(&Value::Bool(false)) {
-        return;
-    }
-    for (field, longest) in [("owner", OWNER_BYTES), ("reason", REASON_BYTES)] {
-        if let Some(Value::Object(text)) = schema.pointer_mut(&format!("/properties/{field}")) {
-            text.insert("minLength".to_owned(), json!(1));
-            text.insert("maxLength".to_owned(), json!(longest));
-            text.insert("pattern".to_owned(), json!(r"^[^\x00-\x1f\x7f-\x9f]*$"));
-        }
-    }
 }
 
 /// Adds the security requirement and the refusals to an operation.
@@ -146,13 +127,9 @@ fn refusals(policy: Policy) -> Vec<(u16, String)> {
         Policy::Read => vec![needs("read")],
         Policy::ReadStore => vec![needs("read"), origin, rate(STORE_READS_PER_MINUTE)],
         Policy::Manage => {
-            let invalid = format!(
-                "The body is not a JSON object, `owner` exceeds {OWNER_BYTES} bytes, `reason` exceeds {REASON_BYTES} \
-                 bytes, or either contains a control character."
-            );
             let seconds = BODY_TIMEOUT.as_secs();
             vec![
-                (400, invalid),
+                (400, "The body is unreadable or is not JSON.".to_owned()),
                 needs("manage"),
                 origin,
                 (408, format!("The body did not arrive within {seconds} s.")),

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 
 use super::{Caller, OwnerQuery, Shared};
 use crate::events;
+use crate::log::printable::short_line;
 use crate::runtime::pause::{self, PauseError};
 
 /// Pauses the controller, replacing any existing pause.
@@ -19,7 +20,10 @@ pub(super) async fn set_pause(
     caller: Caller,
     Json(request): Json<pause::Request>,
 ) -> (StatusCode, String) {
-    let (owner, reason) = (request.owner.clone(), request.reason.clone());
+    let (owner, reason) = (
+        short_line(&request.owner, pause::SHOWN),
+        short_line(&request.reason, pause::SHOWN),
+    );
     match pause::set(&shared.qdrant, request).await {
         Ok(until) => {
             tracing::warn!(

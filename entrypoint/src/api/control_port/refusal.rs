@@ -27,8 +27,6 @@ pub(super) enum Refusal {
     TooSlow,
     #[error("invalid request: {0}")]
     Unreadable(String),
-    #[error("the {field} must be one line of at most {longest} bytes, without control characters")]
-    Text { field: &'static str, longest: usize },
 }
 
 impl IntoResponse for Refusal {
@@ -46,7 +44,7 @@ impl IntoResponse for Refusal {
             ),
             Self::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, None),
             Self::TooSlow => (StatusCode::REQUEST_TIMEOUT, None),
-            Self::Unreadable(_) | Self::Text { .. } => (StatusCode::BAD_REQUEST, None),
+            Self::Unreadable(_) => (StatusCode::BAD_REQUEST, None),
         };
         let mut response = (code, format!("{self}\n")).into_response();
         response.headers_mut().extend(header);
