@@ -21,6 +21,8 @@ pub(super) const QUICK: Duration = Duration::from_millis(1500);
 pub(super) const COMMIT: Duration = Duration::from_secs(15);
 /// The timeout for routes that read the records of every backup. The store may be slow.
 pub(super) const CATALOG: Duration = Duration::from_secs(120);
+/// How long a request waits in total for a rate limit. The limits are per minute.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(60);
 pub(super) const LONGEST_BODY: usize = 64 << 20;
 
 /// The `body` argument for a request without a body.
@@ -91,7 +93,16 @@ impl ControlPort {
         body: Option<&impl Serialize>,
         timeout: Duration,
     ) -> Result<Answer> {
-        let answer = self.open(method, path, body, timeout).await?;
+        let mut wait_left = RATE_LIMIT_WAIT;
+        let answer = loop {
+            let answer = self.open(method.clone(), path, body, timeout).await?;
+            let Some(delay) = rate_limit_delay(&answer).filter(|delay| *delay <= wait_left) else {
+                break answer;
+            };
+            drop(answer);
+            wait_left -= delay;
+            tokio::time::sleep(delay).await;
+        };
         let code = StatusCode::from_u16(answer.code()).unwrap_or(StatusCode::BAD_GATEWAY);
         if code.is_success() {
             return Ok(answer);
@@ -150,6 +161,15 @@ impl ControlPort {
             url::form_urlencoded::byte_serialize(super::user().as_bytes()).collect();
         format!("{path}?owner={owner}")
     }
+}
+
+/// How long to wait before repeating a request that a rate limit refused. Such a request had no effect.
+fn rate_limit_delay(answer: &Answer) -> Option<Duration> {
+    let header = answer
+        .header("retry-after")
+        .filter(|_| answer.code() == 429)?;
+    let seconds: u64 = str::from_utf8(header).ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds.max(1)))
 }
 
 async fn read(answer: Answer) -> Result<String> {

@@ -168,6 +168,29 @@ async fn a_request_is_repeated_only_if_it_had_no_effect() {
 }
 
 #[tokio::test]
+async fn a_rate_limit_is_awaited_for_at_most_a_minute() {
+    let limited = |seconds| {
+        (
+            StatusCode::TOO_MANY_REQUESTS,
+            [("retry-after", seconds)],
+            "too many",
+        )
+            .into_response()
+    };
+    let began = std::time::Instant::now();
+    let (resumed, refused) = tokio::join!(
+        run("resume", [limited("1"), "resumed".into_response()]),
+        run("resume", [limited("1"), limited("60")])
+    );
+    assert!(began.elapsed().as_secs() >= 1);
+    assert_eq!((resumed.code, &*resumed.stdout), (0, "resumed\n"));
+    assert_eq!(
+        (refused.code, &*refused.stderr),
+        (1, "entrypoint: too many\n")
+    );
+}
+
+#[tokio::test]
 async fn a_verification_succeeds_only_if_its_stream_says_so() {
     let verified = json!({"verified": {"set": BACKUP, "skipped": null, "incomplete": [],
         "files": {"good": 1, "bytes": 9, "wrong": [], "unread": []}}});
