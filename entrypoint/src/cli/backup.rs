@@ -11,7 +11,7 @@ use planner::records::backup::ids::BackupId;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::control_port::{CATALOG, ControlPort, EMPTY, parse};
+use super::control_port::{CATALOG, ControlPort, EMPTY, parse, with_owner};
 use super::output::{errln, out, outln, print_json};
 use super::{backup_table, user};
 use crate::api::change_log::{Change, ChangeLog};
@@ -94,7 +94,7 @@ pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String
         record_change(config, &user(), &format!("unpinned backup {backup}")).await;
         return Ok(done);
     }
-    let path = port.with_owner(&format!("/v1/catalog/{backup}/pin"));
+    let path = with_owner(&format!("/v1/catalog/{backup}/pin"));
     let answer = port.request(Method::DELETE, &path, EMPTY, CATALOG).await?;
     Ok(parse::<Done>(answer)?.done)
 }

@@ -11,7 +11,7 @@ use axum::http::Method;
 use planner::records::backup::ids::BackupId;
 use serde_json::json;
 
-use super::control_port::{CATALOG, ControlPort, LONGEST_BODY};
+use super::control_port::{CATALOG, ControlPort, LONGEST_BODY, with_owner};
 use super::output::{outln, print_json};
 use super::progress::Progress;
 use super::{EX_UNAVAILABLE, FAILURE};
@@ -67,10 +67,7 @@ pub(super) async fn run(
 
 /// Starts a verification on a task, and passes on its reports until the last one or the end of the stream.
 async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report)) -> Result<()> {
-    let (path, body) = (
-        port.with_owner("/v1/verifications"),
-        json!({"backup": only}),
-    );
+    let (path, body) = (with_owner("/v1/verifications"), json!({"backup": only}));
     let answer = port
         .stream(Method::POST, &path, Some(&body), CATALOG)
         .await?;

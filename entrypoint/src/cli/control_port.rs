@@ -151,16 +151,12 @@ impl ControlPort {
     pub(super) fn is_remote(&self) -> bool {
         matches!(self, Self::Remote(_))
     }
+}
 
-    /// Adds the user's name for the change log to a route that has no body.
-    pub(super) fn with_owner(&self, path: &str) -> String {
-        if !self.is_remote() {
-            return path.to_owned();
-        }
-        let owner: String =
-            url::form_urlencoded::byte_serialize(super::user().as_bytes()).collect();
-        format!("{path}?owner={owner}")
-    }
+/// Adds the user's name for the change log to a route that has no body.
+pub(super) fn with_owner(path: &str) -> String {
+    let owner: String = url::form_urlencoded::byte_serialize(super::user().as_bytes()).collect();
+    format!("{path}?owner={owner}")
 }
 
 /// How long to wait before repeating a request that a rate limit refused. Such a request had no effect.

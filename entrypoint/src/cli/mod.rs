@@ -25,7 +25,7 @@ use clap::{CommandFactory, Parser};
 use planner::names::CollectionName;
 
 use self::args::{BackupCommand, Cli, Command};
-use self::control_port::{COMMIT, ControlPort, EMPTY};
+use self::control_port::{COMMIT, ControlPort, EMPTY, with_owner};
 use self::output::{errln, out, outln, print_json};
 use self::remote::Remote;
 use crate::backup::pin::Wish;
@@ -178,7 +178,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::Resume => {
             let port = port()?;
             let done = port
-                .request(Method::DELETE, &port.with_owner("/v1/pause"), EMPTY, COMMIT)
+                .request(Method::DELETE, &with_owner("/v1/pause"), EMPTY, COMMIT)
                 .await?;
             print_done(&done, json);
         }

@@ -5,7 +5,7 @@ use axum::http::Method;
 use planner::alarms::Severity;
 use serde::de::DeserializeOwned;
 
-use super::control_port::{COMMIT, ControlPort, EMPTY};
+use super::control_port::{COMMIT, ControlPort, EMPTY, with_owner};
 use super::output::{out, outln, print_coloured};
 use super::plan::{self, Plan};
 use super::table;
@@ -149,12 +149,7 @@ pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
 /// `entrypoint canary`: runs the canary on the leader now. The exit code is 0 if it passed on every node.
 pub(super) async fn canary(port: &ControlPort, json: bool) -> Result<u8> {
     let text = port
-        .request(
-            Method::POST,
-            &port.with_owner("/v1/canary"),
-            EMPTY,
-            COMMIT * 5,
-        )
+        .request(Method::POST, &with_owner("/v1/canary"), EMPTY, COMMIT * 5)
         .await?;
     let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {

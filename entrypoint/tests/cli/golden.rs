@@ -84,8 +84,8 @@ async fn respond(
     headers: HeaderMap,
     body: String,
 ) -> (StatusCode, String) {
-    let route = format!("{method} {uri}");
-    let request = format!("> {route} {body}");
+    let route = format!("{method} {}", uri.path());
+    let request = format!("> {method} {uri} {body}");
     writeln!(
         requests.lock().expect("no handler panics"),
         "{}",
