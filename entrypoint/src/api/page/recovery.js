@@ -54,7 +54,7 @@ function recoveryOperation(
 }
 
 /**
- * @param {{set: string} | {accept_loss: true}} decision
+ * @param {{set: string, newer_qdrant?: boolean} | {accept_loss: true}} decision
  * @param {Pick<Plan, 'does' | 'loses' | 'verb'>} description
  * @returns {Promise<Plan>}
  */
@@ -90,6 +90,7 @@ async function planDecision(decision, { does, loses, verb }) {
 /** @returns {Action} */
 function chooseBackupAction() {
   const choice = el('select', { 'aria-label': 'Backup' });
+  const newer = newerQdrantOption();
   const listBackups = async () => {
     /** @type {Catalog} */
     const { backups } = await requestJson('GET', 'catalog');
@@ -102,7 +103,7 @@ function chooseBackupAction() {
   };
   return {
     title: 'Choose a backup',
-    options: field('Backup', choice),
+    options: [field('Backup', choice), newer.control],
     async plan() {
       if (!choice.length) await listBackups();
       const set = choice.value;
@@ -112,7 +113,7 @@ function chooseBackupAction() {
         .filter(isIntact)
         .map(({ name, points, bytes: size }) => [code(name), `: ${pointsText(points)}, ${bytes(size)}`]);
       return planDecision(
-        { set },
+        { set, ...newer.fields() },
         {
           does: [
             `The cluster restores ${plural(restored.length, 'collection')} from backup ${set}, and then starts serving.`,

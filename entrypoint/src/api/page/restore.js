@@ -77,6 +77,16 @@ function followRestore(job) {
   showOperation(restoreOperation(job, {}));
 }
 
+/** The page's form of `--newer-qdrant`. The field is sent only if set, because the first release rejects it. */
+function newerQdrantOption() {
+  const box = el('input', { type: 'checkbox' });
+  const text = 'Allow untested data from a newer Qdrant version (--newer-qdrant)';
+  return {
+    control: el('label', { class: 'choice' }, box, text),
+    fields: () => (box.checked ? { newer_qdrant: true } : {}),
+  };
+}
+
 /**
  * @param {string} backup
  * @param {BackedUpCollection} collection
@@ -99,13 +109,14 @@ function restoreAction(backup, collection) {
   };
   options.addEventListener('input', showNameField);
   showNameField();
+  const newer = newerQdrantOption();
   return {
     title: `Restore ${collection.name}`,
-    options: [options, nameField],
+    options: [options, nameField, newer.control],
     plan() {
-      if (inPlace.checked) return planRestore(backup, collection, undefined);
+      if (inPlace.checked) return planRestore(backup, collection, undefined, newer.fields());
       if (!newName.value.trim()) throw new Error('Enter a name for the restored collection.');
-      return planRestore(backup, collection, newName.value.trim());
+      return planRestore(backup, collection, newName.value.trim(), newer.fields());
     },
   };
 }
@@ -114,10 +125,11 @@ function restoreAction(backup, collection) {
  * @param {string} backup
  * @param {BackedUpCollection} collection
  * @param {string | undefined} newName
+ * @param {{newer_qdrant?: boolean}} options
  * @returns {Promise<Plan>}
  */
-async function planRestore(backup, collection, newName) {
-  const target = { set: backup, collection: collection.name, as: newName };
+async function planRestore(backup, collection, newName, options) {
+  const target = { set: backup, collection: collection.name, as: newName, ...options };
   /** @type {RestoreAnswer} */
   const { job, deletes } = await requestJson('POST', 'restores', {
     ...target,

@@ -11,6 +11,12 @@ function verdict({ cluster, nodes, alarms, restore, unknown, told_by }) {
   const elsewhere = nodes.slice(1).filter((node) => node.critical);
   const failing = nodes.filter((node) => ['hung', 'unsure', 'dead'].includes(node.state)).length;
   if (recoveryNeedsDecision()) return ['bad', 'The cluster is not serving', 'Disaster recovery waits for an operator.'];
+  if (alarms.some((alarm) => alarm.name === 'restore_waits')) {
+    const detail =
+      'No button or command can start this recovery. If ENTRYPOINT_RESTORE is `wait`, set it to `auto` and deploy ' +
+      'the service. Otherwise, repair the store as the alarm describes.';
+    return ['bad', 'The cluster is not serving', detail];
+  }
   if (restore) return ['busy', 'Restore in progress', restore];
   if (critical.length) {
     return ['bad', critical.length > 1 ? `${critical.length} critical alarms` : 'Critical alarm', critical[0].text];

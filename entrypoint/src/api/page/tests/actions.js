@@ -18,10 +18,19 @@ const routes = {};
  */
 const sent = [];
 
+/**
+ * Fields that replace those of the served overview.
+ * @type {Body}
+ */
+const overviewFields = {};
+
 const serverFetch = window.fetch;
 window.fetch = async (url, options) => {
   const [path, query = ''] = String(url).split('?');
-  if (path === 'v1/overview') return serverFetch(url);
+  if (path === 'v1/overview') {
+    const overview = await (await serverFetch(url)).json();
+    return new Response(JSON.stringify({ ...overview, ...overviewFields }));
+  }
   const route = `${options?.method} ${path}`;
   const body = { ...Object.fromEntries(new URLSearchParams(query)), ...JSON.parse(String(options?.body ?? '{}')) };
   if (options?.method !== 'GET' && !body.dry_run) sent.push({ route, ...body });
@@ -68,6 +77,12 @@ function type(selector, value) {
   if (!(input instanceof HTMLInputElement)) throw new Error(`no input ${selector}`);
   input.value = value;
   input.dispatchEvent(new Event('input', { bubbles: true }));
+}
+
+function allowNewerQdrant() {
+  const box = document.querySelector('#options input[type=checkbox]');
+  if (!(box instanceof HTMLInputElement)) throw new Error('no checkbox');
+  box.click();
 }
 
 /** @type {(token: string, then: unknown, phase: unknown) => Body} */
@@ -118,6 +133,7 @@ async function replacingNeedsTheNameAndAnUnchangedPlan() {
   const deletes = [{ name: 'notes', points: 7 }];
   routes['POST v1/restores'] = () => ({ job: job('b', { replace: { uuid } }, 'running'), deletes });
   await click('Restore notes');
+  allowNewerQdrant();
   await see('notes is deleted, with 7 points');
   type('#typed', 'note');
   assertEqual(findButton('Replace')?.disabled, true);
@@ -129,7 +145,7 @@ async function replacingNeedsTheNameAndAnUnchangedPlan() {
   type('#typed', 'notes');
   await click('Replace');
   await see('Restore in progress');
-  const consent = { replace: true, expected_lost: ['notes'] };
+  const consent = { newer_qdrant: true, replace: true, expected_lost: ['notes'] };
   assertEqual(sent.splice(0), [
     { route: 'POST v1/restores', set: SET, collection: 'notes', ...consent, owner: 'operator' },
   ]);
@@ -158,14 +174,19 @@ async function aWaitingRecoveryIsDecided() {
   const everything = { generation: { number: 4 }, set: null, collections: {}, given_up: [], finished: false };
   reportRestores({ everything, needs_decision: 'a newer backup is unreadable' });
   routes['GET v1/catalog'] = () => ({ backups: [{ set: SET, restorable: true, labels: { state: '2/2 complete' } }] });
-  routes['POST v1/restores'] = () => ({ wish: { lost: [EVIL] } });
+  routes['POST v1/restores'] = (body) =>
+    body.newer_qdrant ? { wish: { lost: [EVIL] } } : new Response('pass --newer-qdrant', { status: 409 });
   await click('Choose a backup');
+  await see('Pass --newer-qdrant');
+  allowNewerQdrant();
   await see(`The collection ${EVIL}`);
   assertEqual(findButton('Restore this backup')?.disabled, true);
   type('#typed', EVIL);
   await click('Restore this backup');
   await see('Decision recorded');
-  assertEqual(sent.splice(0), [{ route: 'POST v1/restores', set: SET, owner: 'operator', expected_lost: [EVIL] }]);
+  assertEqual(sent.splice(0), [
+    { route: 'POST v1/restores', set: SET, newer_qdrant: true, owner: 'operator', expected_lost: [EVIL] },
+  ]);
   reportRestores({ everything: { ...everything, set: SET, finished: true } });
   await see('Disaster recovery finished');
 }
@@ -176,6 +197,11 @@ async function anAlarmOpensItsRunbookSection() {
   await until('the section', () => document.querySelector('#runbook[open] #runbook-section p'));
   await see('Runbook: node_silent');
   await click('Close');
+}
+
+async function aRecoveryThatWaitsForAVariableSaysSo() {
+  overviewFields.alarms = [{ name: 'restore_waits', severity: 'critical', text: 'lost', meaning: '', action: '' }];
+  await see('No button or command can start this recovery.');
 }
 
 /** @type {string[]} */
@@ -206,6 +232,7 @@ async function runAll() {
     aVerificationThatIsCutOffIsNoSuccess,
     aWaitingRecoveryIsDecided,
     anAlarmOpensItsRunbookSection,
+    aRecoveryThatWaitsForAVariableSaysSo,
   ]) {
     try {
       await scenario();
