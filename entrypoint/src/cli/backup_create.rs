@@ -8,16 +8,14 @@ use axum::http::{Method, StatusCode};
 use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
 use super::output::{outln, print_json};
 use super::progress::Progress;
-use crate::backup::BackupStore;
-use crate::backup::inventory::{Inventory, RequestProgress, RequestState};
+use crate::backup::inventory::{RequestProgress, RequestState};
 use crate::backup::request::{Record, RequestedBackup, what};
-use crate::store;
 
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The first release's name for `/v1/backups`, which every release serves.
-const ROUTE: &str = "/v1/sets";
+/// How long `--wait` continues while no task serves the progress of a request.
+const MISSING_ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Requests a backup and, if `wait` is set, waits for it to finish.
 pub(super) async fn run(
@@ -26,14 +24,9 @@ pub(super) async fn run(
     wait: bool,
     json: bool,
 ) -> Result<()> {
-    let route = if port.is_remote() {
-        "/v1/backups"
-    } else {
-        ROUTE
-    };
     // The task that handles the request also reads the cluster metadata twice, so allow more than one commit timeout.
     let answer = port
-        .request(Method::POST, route, Some(request), COMMIT * 2)
+        .request(Method::POST, "/v1/backups", Some(request), COMMIT * 2)
         .await?;
     let record: Record = parse(answer)?;
     if !json {
@@ -44,7 +37,7 @@ pub(super) async fn run(
         );
     }
     let made = match wait {
-        true => Some(wait_for_backup(port, &record).await?),
+        true => Some(wait_for_backup(port, &record, MISSING_ROUTE_TIMEOUT).await?),
         false => None,
     };
     if json {
@@ -56,26 +49,20 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn wait_for_backup(port: &ControlPort, record: &Record) -> Result<RequestProgress> {
-    let inventory = match port {
-        ControlPort::Local(config) => {
-            let store = BackupStore::of(config, store::open(&config.store, &config.aws)?);
-            Some(Inventory::new(config, store))
-        }
-        ControlPort::Remote(_) => None,
-    };
+async fn wait_for_backup(
+    port: &ControlPort,
+    record: &Record,
+    missing_route_timeout: Duration,
+) -> Result<RequestProgress> {
+    let path = format!("/v1/backup-requests/{}?at={}", record.token, record.at);
     let (end, progress) = (Instant::now() + WAIT_TIMEOUT, Progress::new());
-    let mut was_dropped = false;
+    let (mut was_dropped, mut last_served) = (false, Instant::now());
     loop {
-        let answer = match &inventory {
-            Some(inventory) => Ok(read_locally(port, inventory, record).await),
-            None => {
-                let path = format!("/v1/backup-requests/{}?at={}", record.token, record.at);
-                port.request(Method::GET, &path, EMPTY, COMMIT)
-                    .await
-                    .and_then(parse)
-            }
-        };
+        let answer = port.request(Method::GET, &path, EMPTY, COMMIT).await;
+        let answer = answer.and_then(parse::<RequestProgress>);
+        if answer.is_ok() {
+            last_served = Instant::now();
+        }
         let line = match answer {
             Ok(now) if now.state == RequestState::Finished => return Ok(now),
             // A backup's records are final. That there is no backup could be the stale view of one task.
@@ -93,6 +80,14 @@ async fn wait_for_backup(port: &ControlPort, record: &Record) -> Result<RequestP
             Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
                 return Err(why.context("stopped waiting, but the backup request remains"));
             }
+            Err(why)
+                if has_status(&why, StatusCode::NOT_FOUND)
+                    && last_served.elapsed() >= missing_route_timeout =>
+            {
+                return Err(why.context(
+                    "stopped waiting, but the backup request remains; follow it on the status page",
+                ));
+            }
             Err(why) => format!("{why:#}"),
         };
         progress.line(&line);
@@ -103,23 +98,26 @@ async fn wait_for_backup(port: &ControlPort, record: &Record) -> Result<RequestP
     }
 }
 
-/// Reads the progress from the store, which works whichever release this task runs.
-async fn read_locally(
-    port: &ControlPort,
-    inventory: &Inventory,
-    record: &Record,
-) -> RequestProgress {
-    let pending = port.request(Method::GET, ROUTE, EMPTY, COMMIT).await;
-    let is_removed = pending
-        .and_then(parse::<Option<Record>>)
-        .is_ok_and(|pending| pending.is_none_or(|pending| pending.token != record.token));
-    let mut now = inventory
-        .request_progress(&record.token, record.at, is_removed)
-        .await;
-    if !now.is_over()
-        && let Ok(status) = port.status().await
-    {
-        now.explain(&status.backups.waits);
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::remote::Remote;
+
+    #[tokio::test]
+    async fn waiting_ends_if_no_task_serves_the_progress() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
+        let port = ControlPort::Remote(Box::new(Remote::new(&url).unwrap()));
+        let record =
+            r#"{"format":1,"token":"a","by":"ann","scope":"all","at":"2026-12-27T05:19:49Z"}"#;
+        let record = serde_json::from_str(record).unwrap();
+        let waiting = wait_for_backup(&port, &record, Duration::ZERO);
+        let ended = tokio::time::timeout(Duration::from_secs(60), waiting).await;
+        let why = format!("{:#}", ended.unwrap().unwrap_err());
+        assert!(
+            why.contains("request remains") && why.contains("older release"),
+            "{why}"
+        );
     }
-    now
 }

@@ -13,7 +13,6 @@ use serde::de::DeserializeOwned;
 
 use super::remote::Remote;
 use crate::config::Config;
-use crate::runtime::status::Status;
 
 /// The timeout for routes that are served from memory. An ECS health check timeout can be as short as two seconds.
 pub(super) const QUICK: Duration = Duration::from_millis(1500);
@@ -142,10 +141,6 @@ impl ControlPort {
         let parsed = serde_json::from_str(&text)
             .with_context(|| format!("cannot parse the response of {path}"))?;
         Ok((text, parsed))
-    }
-
-    pub(super) async fn status(&self) -> Result<Status> {
-        Ok(self.get("/v1/status").await?.1)
     }
 
     pub(super) fn is_remote(&self) -> bool {

@@ -55,10 +55,8 @@ pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
                     _ if report.needs_decision.is_some() && began.elapsed() < DECISION_DELAY => {
                         progress.line("Waiting for the leader to apply the decision");
                     }
-                    (line, None) => match activity(port, &report).await {
-                        doing if doing.is_empty() => progress.line(&line),
-                        doing => progress.line(&format!("{line}; {doing}")),
-                    },
+                    (line, None) if report.activity.is_empty() => progress.line(&line),
+                    (line, None) => progress.line(&format!("{line}; {}", report.activity)),
                 }
                 progress.bytes(report.bytes.map(|bytes| (bytes.done, bytes.total)));
             }
@@ -70,17 +68,6 @@ pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// What the restore is doing. An older release has that only in its status.
-async fn activity(port: &ControlPort, report: &RestoreReport) -> String {
-    if report.from_leader || port.is_remote() {
-        return report.activity.clone();
-    }
-    let status = port.status().await;
-    status
-        .map(|status| status.restore.activity)
-        .unwrap_or_default()
 }
 
 /// Returns whether the report has this restore's record, and the status according to the report.

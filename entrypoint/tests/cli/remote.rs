@@ -252,7 +252,7 @@ async fn waiting_for_a_backup_needs_a_second_answer_before_it_fails() {
     let finished = json!({"state": "finished", "set": BACKUP, "line": "made"});
     let script = |last| {
         [
-            ok(released("POST /v1/sets")),
+            ok(released("POST /v1/backups")),
             older(),
             ok(dropped.clone()),
             ok(last),

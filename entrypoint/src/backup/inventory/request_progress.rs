@@ -53,7 +53,7 @@ impl RequestProgress {
         }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    fn is_over(&self) -> bool {
         matches!(self.state, RequestState::Finished | RequestState::Failed)
     }
 }

@@ -295,6 +295,10 @@ async fn a_request_is_followed_to_its_backup() {
         (&progress["state"], &progress["set"]),
         (&json!("finished"), &json!(BACKUP))
     );
+    assert_eq!(
+        progress["line"],
+        format!("{BACKUP}  1 collections, 9728 bytes")
+    );
     std::fs::remove_file(task.file("manifest.json")).unwrap();
     assert_eq!(task.get(&path(TOKEN)).await["state"], "running");
     assert_eq!(task.get(&path("other")).await["state"], "waiting");
