@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use planner::backup::restore::decision::{self, RestoreDecision};
 use planner::obstacle::Obstacle;
-use planner::records::{CollectionProgress, RestoreProgress};
+use planner::records::RestoreProgress;
 use tokio::time::Instant;
 
 use super::PAUSE;
@@ -44,20 +44,8 @@ impl Restore<'_, RestoreProgress> {
 
     /// Why the loss is unconfirmed or needless, if it is.
     async fn refusal(&self, request: &RestoreDecision) -> StepResult<Option<Obstacle>> {
-        let unconfirmed: Vec<_> = self
-            .record
-            .collections
-            .iter()
-            .filter(|(_, at)| !matches!(at, CollectionProgress::Done { .. }))
-            .filter(|(name, _)| !request.lost.contains(name))
-            .map(|(name, _)| name.to_string())
-            .collect();
-        if !unconfirmed.is_empty() {
-            let why = format!(
-                "it would also lose {}, which it did not list: repeat the request to accept that loss too",
-                unconfirmed.join(", ")
-            );
-            return Ok(Some(why.into()));
+        if let Err(why) = decision::loses_only_listed(&self.record, request) {
+            return Ok(Some(why));
         }
         if decision::has_chosen_or_restored(&self.record) {
             return Ok(None);

@@ -88,6 +88,32 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
     }
 }
 
+/// Checks that accepting the loss gives up only collections that were reported to the operator. A restored collection
+/// can become pending again after the request.
+///
+/// # Errors
+/// The message names the other collections.
+pub fn loses_only_listed(
+    record: &RestoreProgress,
+    decision: &RestoreDecision,
+) -> Result<(), Obstacle> {
+    let unlisted: Vec<_> = record
+        .collections
+        .iter()
+        .filter(|(_, at)| !matches!(at, CollectionProgress::Done { .. }))
+        .filter(|(name, _)| !decision.lost.contains(name))
+        .map(|(name, _)| name.to_string())
+        .collect();
+    match unlisted.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "it would also lose {}, which it did not list: repeat the request to accept that loss too",
+            unlisted.join(", ")
+        )
+        .into()),
+    }
+}
+
 /// Whether a backup is chosen or a collection is restored. The loss can then always be accepted, so that a restore that
 /// cannot finish has a way out.
 pub fn has_chosen_or_restored(record: &RestoreProgress) -> bool {
