@@ -20,8 +20,9 @@ use crate::store::{BlobReader, Key, Prefix, Store, StoreError, remove_leftovers}
 /// The repository's directory in the store.
 pub(super) const FOLDER: &str = "restic";
 
-/// The size of the read buffer.
-const BUFFER: usize = 256 * 1024;
+/// The maximum size of one read, which is the largest NFS request (`rsize`). Without read-ahead each read is a round
+/// trip, so smaller reads would make reading a pack back the slowest part of its upload.
+const BUFFER: usize = 1024 * 1024;
 
 /// The repository of one store, opened lazily. All calls block.
 pub struct BackupRepository {
@@ -253,7 +254,9 @@ impl StoreFiles {
         let Some(mut reader) = self.0.blob(key)? else {
             return Ok(false);
         };
-        let mut buffer = vec![0; BUFFER];
+        // The buffer is never empty, so that the reader can detect data beyond the expected size.
+        let size = usize::try_from(reader.size()).unwrap_or(BUFFER);
+        let mut buffer = vec![0; size.clamp(1, BUFFER)];
         loop {
             match reader.read(&mut buffer)? {
                 0 => return Ok(true),
@@ -341,5 +344,26 @@ impl Files for StoreFiles {
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault> {
         self.0.remove_blob(&key(kind, id)?)?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::DirectoryStore;
+
+    #[test]
+    fn files_are_read_in_whole_nfs_requests() {
+        const MIB: usize = 1024 * 1024;
+        let folder = tempfile::tempdir().unwrap();
+        let files = StoreFiles(Arc::new(DirectoryStore::new(folder.path())));
+        for expected in [vec![], vec![5], vec![MIB, MIB, 5]] {
+            let size = expected.iter().sum();
+            let key = Key::new(format!("file-{size}")).unwrap();
+            files.create(&key, &vec![7; size]).unwrap();
+            let mut reads = Vec::new();
+            assert!(files.stream(&key, |read| reads.push(read.len())).unwrap());
+            assert_eq!(reads, expected);
+        }
     }
 }
