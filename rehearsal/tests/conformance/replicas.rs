@@ -10,6 +10,15 @@ use serde_json::json;
 use crate::cluster::points;
 use crate::subject::{Lab, Node, assert_took, holds, s, until};
 
+/// A write that the receiving node replicates itself. This is upstream's default; the patch `ordered-writes` has another
+/// one, which `concurrent_clients` tests.
+const WEAK: &str = "/collections/c/points?wait=true&ordering=weak";
+
+async fn write_weakly(node: &Node, ids: std::ops::Range<u64>) {
+    let answer = node.put(WEAK, points(ids)).await;
+    assert_eq!(answer.result()["status"], "completed");
+}
+
 /// Writes reach all replicas, and any node can serve all points.
 async fn points_are_served_by_all(lab: Lab) {
     let nodes = lab.cluster(2).await;
@@ -230,23 +239,25 @@ async fn recovery_uses_a_reachable_source(lab: Lab) {
     }
 }
 
-/// Without a quorum, a write that misses a replica is not acknowledged and its outcome is unknown. The first write that
-/// a process coordinates for a shard is lost, because replicas reject its clock tick 0 and it is never retried. Later
-/// writes are applied.
+/// Without a quorum, a `weak` write that misses a replica is not acknowledged and its outcome is unknown. The first
+/// write that a process coordinates for a shard is lost, because replicas reject its clock tick 0 and it is never
+/// retried. Later writes are applied.
 async fn unconfirmed_first_write_is_lost(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[1].kill();
     nodes[2].kill();
     unconfirmed(&nodes[0], 0..5).await;
-    assert_eq!(nodes[0].count().await.unwrap(), 0);
+    // With this patch, the write is retried before it waits for the failed replicas to be deactivated.
+    let stored = if lab.has_patch("write-fence") { 5 } else { 0 };
+    assert_eq!(nodes[0].count().await.unwrap(), stored);
 }
 
 /// Without a quorum, an unacknowledged write is still applied if the process has already written to that shard.
 async fn unconfirmed_later_write_is_kept(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
-    nodes[0].write(0..5).await;
+    write_weakly(&nodes[0], 0..5).await;
     nodes[1].kill();
     nodes[2].kill();
     unconfirmed(&nodes[0], 5..10).await;
@@ -259,7 +270,7 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     // Make one successful write first, because a process's first write to a shard (clock tick 0) behaves differently.
-    nodes[0].write(0..10).await;
+    write_weakly(&nodes[0], 0..10).await;
     let needs = async |node: &Node, copies: u64| {
         let body = json!({"params": {"write_consistency_factor": copies}});
         let answer = node.call("PATCH", "/collections/c", Some(body)).await;
@@ -273,20 +284,18 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
     let id = nodes[2].view().await.id;
     nodes[2].kill();
     for _ in 0..2 {
-        let answer = nodes[0]
-            .put("/collections/c/points?wait=true", points(10..20))
-            .await;
+        let answer = nodes[0].put(WEAK, points(10..20)).await;
         assert_eq!(answer.status, 500, "{answer:?}");
         assert_eq!(nodes[0].replicas().await.unwrap()[&(0, id)], "Active");
     }
     // The write failed but was still applied.
     assert_eq!(nodes[0].count().await.unwrap(), 20);
     needs(&nodes[0], 2).await;
-    nodes[0].write(20..30).await;
+    write_weakly(&nodes[0], 20..30).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
     // A Dead replica receives no writes, so it cannot cause a write to fail.
     needs(&nodes[0], 3).await;
-    nodes[0].write(30..40).await;
+    write_weakly(&nodes[0], 30..40).await;
 }
 
 /// The collection limit is checked when the Raft entry is applied, so only one of two concurrent requests succeeds.
@@ -373,11 +382,11 @@ async fn raising_the_factor_creates_no_replicas(lab: Lab) {
 
 async fn unconfirmed(node: &Node, ids: std::ops::Range<u64>) {
     let start = Instant::now();
-    let answer = node
-        .put("/collections/c/points?wait=true", points(ids))
-        .await;
+    let answer = node.put(WEAK, points(ids)).await;
     assert_eq!(answer.status, 500, "{answer:?}");
-    assert!(answer.error().contains("timed out after 30s"), "{answer:?}");
+    // The second wording is that of the patch `write-fence`.
+    let reported = ["timed out after 30s", "timeout 30s"].map(|text| answer.error().contains(text));
+    assert!(reported.contains(&true), "{answer:?}");
     assert_took(start, 30);
 }
 
