@@ -78,6 +78,8 @@ pub(crate) const STILL: Duration = Duration::from_millis(500);
 pub(crate) const WATCH: Duration = Duration::from_secs(6);
 /// How long a child process may outlive its parent.
 pub(crate) const ORPHAN: Duration = Duration::from_secs(2);
+/// How long the kernel may take to release a killed process that has mapped gigabytes on a busy disk.
+pub(crate) const EXITING: Duration = Duration::from_secs(60);
 /// How long a task must run after being resumed before it receives traffic.
 pub(crate) const PROVEN: Duration = Duration::from_secs(3);
 /// The value of `ENTRYPOINT_DEAD_TIMEOUT` in [`REPAIR`].

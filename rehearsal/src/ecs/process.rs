@@ -234,6 +234,15 @@ pub(crate) fn alive(pid: i32) -> bool {
     })
 }
 
+/// Whether a process runs no more code, and the kernel is releasing its memory and files.
+pub(crate) fn is_exiting(pid: i32) -> bool {
+    const PF_EXITING: u64 = 4;
+    let flags = stat(pid)
+        .ok()
+        .and_then(|fields| fields.get(6)?.parse::<u64>().ok());
+    flags.is_some_and(|flags| flags & PF_EXITING != 0)
+}
+
 /// The fields of `/proc/PID/stat`, starting with the process state. Index 0 is the state, 1 the parent's pid, 11 the
 /// user CPU ticks and 12 the system CPU ticks.
 fn stat(pid: i32) -> io::Result<Vec<String>> {

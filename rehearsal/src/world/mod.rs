@@ -312,9 +312,14 @@ impl World {
         self.fault(&[task], format!("kill -9: {why}"));
         let below = task.below();
         task.kill();
-        let limit = Instant::now() + timing::ORPHAN;
-        while below.iter().any(|pid| process::alive(*pid)) {
-            if Instant::now() > limit {
+        let killed = Instant::now();
+        while let Some(pid) = below.iter().find(|pid| process::alive(**pid)) {
+            let limit = match process::is_exiting(*pid) {
+                true => timing::EXITING,
+                false => timing::ORPHAN,
+            };
+            // Check again, because a process that has just ended is not exiting either.
+            if killed.elapsed() > limit && process::alive(*pid) {
                 let detail = format!(
                     "{} was killed, but its Qdrant {below:?} is still running",
                     task.name()
