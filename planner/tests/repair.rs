@@ -11,6 +11,8 @@
     reason = "test clusters have a known shape, and a panic only fails the test"
 )]
 
+#[path = "repair/backups.rs"]
+mod backups;
 #[path = "repair/concerns.rs"]
 mod concerns;
 #[path = "repair/content.rs"]

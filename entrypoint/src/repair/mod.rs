@@ -248,6 +248,7 @@ impl Controller {
         mut view: ClusterView,
     ) -> Result<ClusterView, SurveyError> {
         self.exclude_restoring(&mut view);
+        self.mark_backup(&mut view);
         let mut found = BTreeMap::new();
         self.shared_status.send_if_modified(|shared_status| {
             found = std::mem::take(&mut shared_status.status.comparison.lacks);
@@ -290,6 +291,11 @@ impl Controller {
                 collection.resharding = true;
             }
         }
+    }
+
+    /// Records in `view` whether a backup depends on the current replicas.
+    fn mark_backup(&self, view: &mut ClusterView) {
+        view.service.backing_up = self.shared_status.borrow().status.backups.holds_replicas;
     }
 
     async fn probe(&self) -> Observed<bool> {

@@ -82,6 +82,7 @@ impl Controller {
         {
             observe_cluster::add_peers(&mut view, &context);
             observe_cluster::add_peers(&mut after, &context);
+            self.mark_backup(&mut after);
             let batch_size = if destructive && first { 1 } else { BATCH_SIZE };
             let mut permitted = Vec::new();
             while permitted.len() < batch_size

@@ -67,6 +67,9 @@ pub struct ServiceView {
     pub extra: ExtraReplicas,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
     pub remembered: BTreeSet<CollectionName>,
+    /// A backup is being planned or is running. It needs its source replicas until it ends, so optional moves and
+    /// drops wait.
+    pub backing_up: bool,
 }
 
 impl ServiceView {

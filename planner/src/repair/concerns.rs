@@ -262,6 +262,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
         | Waiting::LastCopies { .. }
         | Waiting::Replacement { .. }
         | Waiting::BalanceLater { .. }
+        | Waiting::Backup
         | Waiting::ExtraReplicas { .. }
         | Waiting::Granted(_)
         | Waiting::Goes(_) => None,

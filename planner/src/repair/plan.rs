@@ -24,6 +24,8 @@
 //!     expected.
 //! 12. Raise replication factors that are too low.
 //!
+//! Steps 10 and 11 and the drop of extra replicas wait while a backup runs, because it may be reading those replicas.
+//!
 //! No new action starts until the previous one is visible in the cluster state. A step may choose several
 //! independent actions: the replicas of one dead peer are dropped together, and missing replicas are created in
 //! parallel as far as [`crate::repair::transfer_limits`] allows. Every other transfer waits until no transfer at all

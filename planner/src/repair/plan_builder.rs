@@ -132,6 +132,15 @@ impl PlanBuilder<'_> {
         false
     }
 
+    /// Whether no backup depends on the current replicas. Otherwise records the backup as the reason for waiting.
+    pub(crate) fn no_backup_running(&mut self) -> bool {
+        let running = self.view.service.backing_up;
+        if running && !self.waiting.contains(&Waiting::Backup) {
+            self.wait(Waiting::Backup);
+        }
+        !running
+    }
+
     /// Whether a task is draining, is drained but not stopped yet, or is about to be drained for a scale-in.
     /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
     /// stops waits ten seconds or more for that peer (docs/qdrant.md).

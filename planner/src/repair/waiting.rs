@@ -103,6 +103,8 @@ pub enum Waiting {
         /// The maximum remaining wait.
         left: Duration,
     },
+    /// Zone spreading, rebalancing and dropping extra replicas wait until the running backup ends.
+    Backup,
     /// The controller cannot read its admission and drain orders from the cluster metadata, so it issues no new ones.
     OrdersUnread(String),
     /// The controller has already permitted a task to join, serve or quarantine its data, and permits one at a time.
@@ -216,6 +218,7 @@ impl fmt::Display for Waiting {
                 "rebalancing waits up to {} s for the replacement task",
                 left.as_secs()
             ),
+            Self::Backup => f.write_str("rebalancing waits until the running backup has ended"),
             Self::OrdersUnread(why) => write!(f, "new tasks are not admitted because the admission and drain state \
                 cannot be read from the cluster metadata: {why}"),
             Self::Granted(grant) => {

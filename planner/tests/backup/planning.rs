@@ -184,6 +184,29 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
 }
 
 #[test]
+fn previous_source_is_kept_while_it_is_copied_but_not_while_it_is_moved() {
+    let of = ShardRef {
+        collection: name("articles"),
+        shard: ShardId(0),
+    };
+    let mut order = order();
+    order.previous = BTreeMap::from([(of, (PeerId(2), 100))]);
+    for (sync, source) in [(true, 2), (false, 3)] {
+        let mut view = cluster();
+        collection(&mut view, "articles").transfers.push(Transfer {
+            shard: ShardId(0),
+            from: PeerId(2),
+            to: PeerId(4),
+            sync,
+            files: false,
+            stalled: Duration::ZERO,
+        });
+        let plan = plan_backup(&order, &view, &described()).unwrap();
+        assert_eq!(sources(&plan)["articles/0"], source, "sync: {sync}");
+    }
+}
+
+#[test]
 fn one_shard_without_a_source_does_not_stop_the_others() {
     let mut view = cluster();
     let shards = &mut collection(&mut view, "articles").shards;

@@ -67,6 +67,7 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
         vec![
             // An operator created the replica, manually or through a shard key with its own replication factor.
             (|v| v.service.extra.clear(), Refusal::Answers(FOUR)),
+            (|v| v.service.backing_up = true, Refusal::BackingUp),
             (
                 |v| v.age = Duration::from_secs(3),
                 Refusal::Stale(Duration::from_secs(3)),

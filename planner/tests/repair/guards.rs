@@ -588,6 +588,7 @@ fn a_move_needs_a_healthy_shard_and_must_not_worsen_the_zone_spread() {
             (no_source, Refusal::Source(ONE)),
             (full, Refusal::NoRoom(FOUR)),
             (|v| hold(v, 0, FOUR, false), Refusal::Target(FOUR)),
+            (|v| v.service.backing_up = true, Refusal::BackingUp),
             (|v| hold(v, 0, TWO, false), Refusal::NotWhole(shard(0))),
             (|v| live(v, TWO, unsure()), Refusal::NotWhole(shard(0))),
             (

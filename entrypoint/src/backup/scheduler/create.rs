@@ -28,6 +28,8 @@ use crate::store::Created;
 
 /// The timeout for the repository check before a backup. It is short, because the backup plan goes stale meanwhile.
 const REPOSITORY_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a backup waits for the controller to finish requesting the changes that it has already planned.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The backup that is in progress.
 pub(super) struct RunningBackup {
@@ -73,6 +75,7 @@ impl BackupScheduler {
         catalog: &BackupCatalog,
     ) -> Result<bool> {
         let Wanted { backup, request } = wanted;
+        self.hold_replicas().await;
         let view = self.survey(cluster).await?;
         let described = describe(&self.client, &view).await;
         let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
@@ -130,6 +133,26 @@ impl BackupScheduler {
             Err(error) => bail!("cannot start backup {backup}: {}", chain(&error)),
         }
         Ok(true)
+    }
+
+    /// Stops the controller from starting optional moves, and waits until a move that it is requesting right now is
+    /// visible in Qdrant. The hold ends with this iteration unless a backup is running by then.
+    async fn hold_replicas(&self) {
+        self.shared_status
+            .send_modify(|shared_status| shared_status.status.backups.holds_replicas = true);
+        let mut statuses = self.shared_status.subscribe();
+        let planned = statuses.borrow().status.controller.planned;
+        // The controller publishes a plan, checks the hold, and sends its requests before it publishes the next plan.
+        let requested = statuses.wait_for(|shared_status| {
+            let controller = &shared_status.status.controller;
+            planned.is_none() || controller.idle || controller.planned != planned
+        });
+        if tokio::time::timeout(CONTROLLER_TIMEOUT, requested)
+            .await
+            .is_err()
+        {
+            tracing::debug!("Planning a backup while the controller is still busy");
+        }
     }
 
     /// The repetition of a scheduled backup that lost a source, if one is due. It stays due until a plan is stored.

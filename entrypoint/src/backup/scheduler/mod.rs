@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::catalog::KnownBackup;
+use planner::backup::create::resume::FINISH_WITHIN;
 use planner::backup::prune::repository::is_backup_near;
 use planner::backup::prune::retention;
 use planner::backup::request::{BackupRequest, RequestDecision, RequestInput, decide_request};
@@ -511,6 +512,11 @@ impl BackupScheduler {
                 .running_backup
                 .as_ref()
                 .map(|running_backup| running_backup.plan.backup),
+            // A backup waits this long for its uploads. One that is stuck on the store must not block moves forever.
+            holds_replicas: self
+                .running_backup
+                .as_ref()
+                .is_some_and(|running_backup| running_backup.since.elapsed() < FINISH_WITHIN / 2),
             waits: self.wait_reason.text().unwrap_or_default().to_owned(),
             kept: self.summary.clone(),
             alarm,

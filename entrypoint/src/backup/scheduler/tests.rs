@@ -1,13 +1,16 @@
 //! Tests the state that the scheduler keeps from one backup to the next.
 
 use std::net::TcpListener;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use planner::backup::prune::retention::RetentionSettings;
 use planner::records::backup::BackupScope;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
+use super::create::Wanted;
 use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;
@@ -68,6 +71,37 @@ async fn a_repetition_stays_due_if_planning_fails() {
         .await;
     assert!(begun.is_err());
     assert!(scheduler.due_repetition(&catalog, now).is_some());
+}
+
+#[tokio::test]
+async fn replicas_are_held_before_planning_and_released_if_no_backup_starts() {
+    let mut fixture = fixture();
+    let scheduler = &mut fixture.scheduler;
+    let status = scheduler.shared_status.clone();
+    let held = || status.borrow().status.backups.holds_replicas;
+    let source = sample::manifest().source;
+    let cluster = ClusterContext {
+        store: source.cluster,
+        generation: source.generation,
+        qdrant: source.qdrant,
+    };
+    let wanted = Wanted {
+        backup: sample::manifest().backup,
+        request: None,
+    };
+    let (now, catalog) = (sample::manifest().ended, BackupCatalog::default());
+    // The controller has published a plan with actions, and may be requesting a move.
+    let planned = Instant::now();
+    status.send_modify(|it| it.status.controller.planned = Some(planned));
+    {
+        let mut begun = pin!(scheduler.begin_backup(wanted, now, &cluster, &catalog));
+        assert!(begun.as_mut().now_or_never().is_none());
+        assert!(held());
+        status.send_modify(|it| it.status.controller.planned = Some(planned + LONG));
+        assert!(begun.now_or_never().unwrap().is_err());
+    }
+    scheduler.publish_status();
+    assert!(!held());
 }
 
 /// Finishes a backup that `took` this long, and returns whether the published alarm warns about the final backup.

@@ -91,6 +91,9 @@ pub struct BackupStatus {
     /// The backup in progress. The node report announces it, so that the other tasks take part.
     #[serde(rename = "set", default)]
     pub running: Option<BackupId>,
+    /// Whether the controller must postpone optional moves, because a backup is being planned or is running.
+    #[serde(skip)]
+    pub holds_replicas: bool,
     /// What the running backup is waiting for, or why no backup is running.
     #[serde(rename = "sets", default)]
     pub waits: String,

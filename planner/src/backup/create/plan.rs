@@ -6,7 +6,8 @@
 //! 1. A replica that did not fail for this shard last time, because an unreadable disk tends to fail again.
 //! 2. A replica that is not known to have missed writes.
 //! 3. For a final backup, the replica that clients could write to last.
-//! 4. A task that is not being drained, because its replica may be dropped before the upload ends.
+//! 4. A replica that is not being moved and whose task is not being drained, because it may be dropped before the
+//!    backup ends.
 //! 5. The previous source. Each replica builds its own segments, so another one would be uploaded almost in full.
 //! 6. A replica that is not the source of a running transfer.
 //! 7. The task with the fewest bytes, then the fewest shards, to spread network and disk load.
@@ -31,7 +32,7 @@ use crate::records::backup::{
     BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription, CollectionEntry,
     FORMAT, Holder, PlannedCollection, REPOSITORY_FORMAT, Requester,
 };
-use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard};
+use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard, Transfer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
@@ -290,9 +291,9 @@ fn assign_sources(
                     .get(peer)
                     .and_then(|replica| replica.missing_data),
                 order.shut.get(peer).copied().unwrap_or_default(),
-                is_leaving(view, *peer, node),
+                is_leaving(view, *peer, node) || transfers_from(view, &of, *peer).any(|t| !t.sync),
                 previous(&of) != Some(*peer),
-                is_transfer_source(view, &of, *peer),
+                transfers_from(view, &of, *peer).next().is_some(),
                 load.get(*task).copied().unwrap_or_default(),
                 *peer == view.local_peer,
                 *peer,
@@ -395,12 +396,17 @@ fn is_leaving(view: &ClusterView, peer: PeerId, node: &Peer) -> bool {
     node.leaving || ordered.is_some_and(|leaving| leaving.peer == peer)
 }
 
-fn is_transfer_source(view: &ClusterView, of: &ShardRef, peer: PeerId) -> bool {
+/// The running transfers whose source is this replica.
+fn transfers_from<'a>(
+    view: &'a ClusterView,
+    of: &'a ShardRef,
+    peer: PeerId,
+) -> impl Iterator<Item = &'a Transfer> {
     let collection = view.collection(&of.collection);
-    let mut transfers = collection
+    let transfers = collection
         .into_iter()
         .flat_map(|collection| &collection.transfers);
-    transfers.any(|t| t.shard == of.shard && t.from == peer)
+    transfers.filter(move |t| t.shard == of.shard && t.from == peer)
 }
 
 /// The size of a shard, taken from its largest replica. All replicas hold the same points.

@@ -163,6 +163,7 @@ fn may_drop_extra(
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
     no_transfer_anywhere(view)?;
+    no_backup(view)?;
     if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.is_eligible()) {
         return Err(Refusal::Unsettled(*other));
     }
@@ -263,7 +264,7 @@ fn may_rebuild(
 }
 
 /// A replica may move off a peer that is draining or shutting down. Any other move requires that all replicas of the
-/// shard are healthy and that their spread across zones does not get worse.
+/// shard are healthy, that their spread across zones does not get worse, and that no backup is running.
 pub(super) fn may_move(
     view: &ClusterView,
     shard: &ShardRef,
@@ -289,6 +290,7 @@ pub(super) fn may_move(
     if view.peers.get(&from).is_some_and(|peer| peer.leaving) {
         return Ok(());
     }
+    no_backup(view)?;
     if !ShardHealth::of(view, replica_set).is_complete() {
         return Err(Refusal::NotWhole(shard.clone()));
     }
@@ -347,6 +349,14 @@ fn transferable<'a>(
     match has_room_for(disk, replica_set) {
         true => Ok(replica_set),
         false => Err(Refusal::NoRoom(to)),
+    }
+}
+
+/// A backup omits a shard whose source replica is removed at any time before the backup ends.
+fn no_backup(view: &ClusterView) -> Result<(), Refusal> {
+    match view.service.backing_up {
+        true => Err(Refusal::BackingUp),
+        false => Ok(()),
     }
 }
 

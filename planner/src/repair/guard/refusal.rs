@@ -57,6 +57,8 @@ pub enum Refusal {
     StillWanted(ShardRef),
     /// Consecutive comparisons have not yet found the shard's replicas identical.
     NotCompared(ShardRef),
+    /// A backup is running and may need the replica.
+    BackingUp,
     /// The peer still holds this many replicas.
     Holds(PeerId, usize),
     /// The peer is unavailable or about to leave the cluster.
@@ -169,6 +171,7 @@ impl fmt::Display for Refusal {
                 )
             }
             Self::StillWanted(shard) => write!(f, "shard {shard} would be under-replicated"),
+            Self::BackingUp => f.write_str("a running backup may need the replica"),
             Self::NotCompared(shard) => {
                 write!(
                     f,

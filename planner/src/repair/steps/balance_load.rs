@@ -67,7 +67,7 @@ fn even_by(builder: &mut PlanBuilder<'_>, rule: Rule) -> bool {
             break;
         }
     }
-    if offers.is_empty() || !builder.no_transfer_running() {
+    if offers.is_empty() || !builder.no_transfer_running() || !builder.no_backup_running() {
         return false;
     }
     if let Some(left) = builder.replacement_due() {

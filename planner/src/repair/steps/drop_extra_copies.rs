@@ -35,7 +35,9 @@ pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let mut same = same.into_iter();
-    builder.no_transfer_running() && same.any(|(name, shard, _)| drop_one(builder, name, shard))
+    builder.no_transfer_running()
+        && builder.no_backup_running()
+        && same.any(|(name, shard, _)| drop_one(builder, name, shard))
 }
 
 fn drop_one(builder: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {

@@ -41,7 +41,7 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
             if !health.is_complete() || health.healthy.len() < wanted {
                 continue;
             }
-            if !builder.no_transfer_running() {
+            if !builder.no_transfer_running() || !builder.no_backup_running() {
                 return false;
             }
             let shard_name = ShardRef {

@@ -1,0 +1,56 @@
+//! A running backup postpones optional moves, but no repair.
+
+use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::cluster_view::ClusterView;
+use planner::repair::memory::ControllerMemory;
+use planner::repair::settings::ControllerSettings;
+use planner::repair::waiting::Waiting;
+use planner::repair::{RepairPlan, plan_repairs};
+
+use super::guards::{FOUR, ONE, THREE, TWO, good, hold, may, shard, unhold};
+
+/// Three healthy peers in three zones. Peers 1 and 2 hold both shards, and peer 4 holds nothing.
+fn unbalanced() -> ClusterView {
+    let mut view = good();
+    view.peers.remove(&THREE);
+    view.wanted_tasks = Some(3);
+    hold(&mut view, 1, TWO, true);
+    view
+}
+
+fn plan(view: &ClusterView) -> RepairPlan {
+    let (settings, memory) = (ControllerSettings::default(), ControllerMemory::default());
+    plan_repairs(&settings, &memory, view)
+}
+
+#[test]
+fn zone_spreading_and_rebalancing_wait_for_a_backup() {
+    let mut crowded = unbalanced();
+    crowded.peers.get_mut(&TWO).unwrap().zone = Some("a".into());
+    for (mut view, spreads) in [(crowded, true), (unbalanced(), false)] {
+        let planned = plan(&view).actions.remove(0);
+        assert!(matches!(planned.action, RepairAction::MoveReplica { .. }));
+        assert_eq!(matches!(planned.purpose, Purpose::Spread { .. }), spreads);
+        view.service.backing_up = true;
+        let held = plan(&view);
+        assert_eq!(held.actions, []);
+        assert_eq!(held.waiting_on, [Waiting::Backup]);
+    }
+}
+
+#[test]
+fn repairs_and_drains_do_not_wait_for_a_backup() {
+    let mut view = unbalanced();
+    view.service.backing_up = true;
+    let mut short = view.clone();
+    unhold(&mut short, 0, TWO);
+    let planned = plan(&short).actions.remove(0);
+    assert!(matches!(planned.action, RepairAction::Replicate { .. }));
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    let drain = RepairAction::MoveReplica {
+        shard: shard(0),
+        from: ONE,
+        to: FOUR,
+    };
+    assert_eq!(may(&view, drain), Ok(()));
+}
