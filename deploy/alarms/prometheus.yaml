@@ -364,7 +364,7 @@ groups:
         annotations:
           summary: "The controller has been unable to read the cluster state for two minutes."
           description: "No repairs run and no task can join."
-          action: "Run `entrypoint plan` on the leader to see what cannot be read."
+          action: "Run `entrypoint plan` to see what cannot be read."
           runbook: docs/runbook.md#repair_blind
       - alert: QdrantRepairFails
         expr: "max by (name) (entrypoint_alarm{name=\"repair_fails\"}) == 1"
@@ -386,7 +386,7 @@ groups:
         annotations:
           summary: "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer)."
           description: "Missing replicas are not replaced, or a deployment is stalled."
-          action: "Run `entrypoint plan` on the leader to see what the repair is waiting for."
+          action: "Run `entrypoint plan` to see what the repair is waiting for."
           runbook: docs/runbook.md#repair_stuck
       - alert: QdrantBackupOverdue
         expr: "max by (name) (entrypoint_alarm{name=\"backup_overdue\"}) == 1"

@@ -194,7 +194,7 @@ alarms! {
     RepairBlind = "repair_blind", Critical,
         "The controller has been unable to read the cluster state for two minutes.",
         "No repairs run and no task can join.",
-        "Run `entrypoint plan` on the leader to see what cannot be read.";
+        "Run `entrypoint plan` to see what cannot be read.";
     RepairFails = "repair_fails", Critical,
         "Qdrant has rejected the same repair six times in a row.",
         "Missing replicas are not replaced.",
@@ -202,7 +202,7 @@ alarms! {
     RepairStuck = "repair_stuck", Critical,
         "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer).",
         "Missing replicas are not replaced, or a deployment is stalled.",
-        "Run `entrypoint plan` on the leader to see what the repair is waiting for.";
+        "Run `entrypoint plan` to see what the repair is waiting for.";
     BackupOverdue = "backup_overdue", Critical,
         "The latest complete backup is older than two backup intervals plus ten minutes.",
         "If the cluster is lost now, all writes since that backup are lost.",

@@ -30,7 +30,7 @@ pub fn node_silent(id: PeerId, peer: &Peer) -> Option<Raised> {
 
 /// Raises `copies_missing` once replicas have been missing for longer than a short grace period.
 pub fn copies_missing(lasted: Duration) -> Option<Raised> {
-    let text = "some shards have fewer reachable replicas than their replication factor; run `entrypoint plan` on this task to see the planned repairs";
+    let text = "some shards have fewer reachable replicas than their replication factor; run `entrypoint plan` to see the planned repairs";
     (lasted >= GRACE_PERIOD).then(|| Raised::new(AlarmName::CopiesMissing, text))
 }
 
@@ -42,7 +42,7 @@ pub fn backup_overdue(
     age: Option<Duration>,
 ) -> Option<Raised> {
     let limit = interval * 2 + BACKUP_DURATION;
-    let text = "no complete backup has been made for two backup intervals; run `entrypoint status` on this task to see what blocks it";
+    let text = "no complete backup has been made for two backup intervals; the status page shows what blocks it";
     (filled >= limit && age.is_none_or(|age| age > limit))
         .then(|| Raised::new(AlarmName::BackupOverdue, text))
 }
