@@ -23,7 +23,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many`, `bench-verification`, `bench-reads`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -93,7 +93,7 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-slow-store`, `bench-verification` and `bench-large`
+    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-verification` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Vector dimensions of those points
@@ -193,19 +193,18 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         plan.qdrant.label, args.tasks, args.zones, args.seed
     );
     let (tasks, runs, json) = (args.tasks.into(), args.runs.into(), args.json.as_deref());
+    let amount = bench::backup::Amount {
+        points: args.points,
+        dimensions: args.dim.into(),
+    };
     match args.scenario.as_str() {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
+        "bench-reads" => return bench::reads::main(&plan, runs).await,
         "bench-writes" => return bench::writes::main(&plan, runs).await,
         "bench-failover" => return bench::failover::main(&plan, runs).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
-        "bench-verification" => {
-            let amount = bench::backup::Amount {
-                points: args.points,
-                dimensions: args.dim.into(),
-            };
-            return bench::verification::main(&plan, runs, amount).await;
-        }
+        "bench-verification" => return bench::verification::main(&plan, runs, amount).await,
         "bench-large" => return bench::backup::large::main(&plan, tasks, runs, args.points).await,
         "bench-small" => {
             return bench::backup::small::main(&plan, tasks, runs, plan.times.unwrap_or(100)).await;
@@ -217,13 +216,8 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;
         }
-        "bench-backup" => {
-            let amount = bench::backup::Amount {
-                points: args.points,
-                dimensions: args.dim.into(),
-            };
-            return bench::backup::main(&plan, tasks, runs, amount, json).await;
-        }
+        "bench-backup" => return bench::backup::main(&plan, tasks, runs, amount, json).await,
+        "bench-restore" => return bench::backup::restore::main(&plan, tasks, runs, amount).await,
         _ => {}
     }
     let mut cases = Vec::new();

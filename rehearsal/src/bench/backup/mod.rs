@@ -1,5 +1,4 @@
-//! `bench-backup`: measures the cost of backups and the duration of a restore, against a manual baseline on the same
-//! data in the same run.
+//! `bench-backup`: measures the cost of backups, against a manual baseline on the same data in the same run.
 //!
 //! The two sides of each comparison alternate, so that background load affects both.
 
@@ -7,7 +6,7 @@ pub(crate) mod large;
 mod latency;
 mod plain;
 mod publish;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod slow_store;
 pub(crate) mod small;
 
@@ -22,7 +21,6 @@ use serde::Serialize;
 
 use self::latency::{Latency, Steady};
 use self::publish::Publishing;
-use self::restore::Restoring;
 use super::broken;
 use crate::direct::{Direct, Weight};
 use crate::ecs::process;
@@ -65,7 +63,6 @@ struct Figured {
     searches: Latency,
     /// The peak resident memory of any entrypoint during the benchmark.
     entrypoint_peak_kib: Option<u64>,
-    restoring: Restoring,
 }
 
 /// Runs the benchmark, prints the results and writes them to `json`.
@@ -93,9 +90,8 @@ pub(crate) async fn main(
     let publishing = publish::measure(&loaded, runs).await?;
     let latency = latency::measure(&loaded, runs, false).await?;
     let searches = latency::measure(&loaded, runs, true).await?;
-    let peak_before = loaded.peak_kib();
+    let entrypoint_peak_kib = loaded.peak_kib();
     loaded.print_memory().await;
-    let (restoring, peak_after) = restore::measure(plan, &loaded, runs).await?;
     let figured = Figured {
         format: 1,
         qdrant: plan.qdrant.label.clone(),
@@ -109,8 +105,7 @@ pub(crate) async fn main(
         publishing,
         latency,
         searches,
-        entrypoint_peak_kib: peak_before.max(peak_after),
-        restoring,
+        entrypoint_peak_kib,
     };
     loaded.world.end().await;
     figured.publishing.print();
@@ -118,7 +113,6 @@ pub(crate) async fn main(
     figured.searches.print("searches");
     let peak = figured.entrypoint_peak_kib.unwrap_or_default() as f64 / 1024.0;
     println!("entrypoints: peak resident memory {peak:.1} MiB");
-    figured.restoring.print();
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&figured).context("write the figures")?;
         std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
