@@ -17,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 /// How often the async timer checks for a freeze. The interval is far below half of any reasonable loss timeout, yet
 /// long enough to be cheap.
 const TICK: Duration = Duration::from_millis(250);
-/// How often the dedicated thread checks for a long freeze. Ordinary scheduling delays are far too short to be mistaken
-/// for one.
-const THREAD_TICK: Duration = Duration::from_millis(20);
+/// The dedicated thread sleeps for this fraction of a long freeze. Its timer expires during such a freeze, so the thread
+/// runs as soon as the process resumes. The length of the sleep only limits the precision.
+const THREAD_TICKS: u32 = 40;
 
 /// The freeze detector for this process.
 #[derive(Debug)]
@@ -40,9 +40,10 @@ impl Wakefulness {
             .stack_size(128 << 10)
             .spawn(move || {
                 while let Some(seen) = quick.upgrade() {
-                    let late = oversleep(THREAD_TICK);
-                    if late >= long {
-                        note(&seen, late);
+                    // The freeze may have begun with the sleep, so all of the time counts.
+                    let slept = timed_sleep(long / THREAD_TICKS);
+                    if slept >= long {
+                        note(&seen, slept);
                         woken();
                     }
                 }
@@ -66,11 +67,12 @@ impl Wakefulness {
     }
 }
 
-/// Sleeps for `pause` and returns how much longer than that it took.
-fn oversleep(pause: Duration) -> Duration {
+/// Sleeps for `pause` and returns how long it took.
+fn timed_sleep(pause: Duration) -> Duration {
     let began = Instant::now();
-    std::thread::sleep(pause);
-    began.elapsed().saturating_sub(pause)
+    // Unlike `sleep`, this waits for an absolute deadline, so a signal handler that runs after a freeze cannot extend it.
+    std::thread::park_timeout(pause);
+    began.elapsed()
 }
 
 fn note(longest: &AtomicU64, late: Duration) {
@@ -84,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_blocked_runtime_counts_as_a_freeze_and_waiting_does_not() {
-        let watch = Wakefulness::watch(Duration::MAX, || {}).unwrap();
+        let watch = Wakefulness::watch(Duration::from_secs(600), || {}).unwrap();
         // On a busy machine any single sleep can overrun, so retry until one does not.
         let mut waited = Duration::MAX;
         for _ in 0..20 {
