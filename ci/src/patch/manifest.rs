@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use semver::Version;
 use serde::Deserialize;
 
 use crate::toml_line;
@@ -25,6 +26,15 @@ pub struct Manifest {
     pub upstream: String,
     /// The condition under which the patch can be removed.
     pub drop_when: String,
+    /// The first release that makes the patch needless. It is not applied from that release on.
+    #[serde(default)]
+    pub fixed_in: Option<String>,
+    /// Whether the build continues without the patch if it does not apply. Never set for a patch that guards data.
+    #[serde(default)]
+    pub optional: bool,
+    /// The names of the earlier patches whose code this one uses.
+    #[serde(default)]
+    pub needs: Vec<String>,
     /// The Qdrant releases that the patch is known to apply to.
     pub covers: Vec<String>,
     /// The `cargo test` selections that run the patch's own tests.
@@ -36,6 +46,60 @@ pub struct Manifest {
     /// The edits to upstream's source that call the new code.
     #[serde(default)]
     pub hook: Vec<Hook>,
+    /// Changes to the hooks for newer source.
+    #[serde(default)]
+    pub variant: Vec<Variant>,
+    /// What must hold in upstream's source for the hooks to have their effect.
+    #[serde(default)]
+    pub assume: Vec<Assumption>,
+}
+
+/// Hooks to remove and to add when the source meets a condition.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Variant {
+    pub when: Condition,
+    /// The ids of the patch's hooks that do not apply to such source.
+    #[serde(default)]
+    pub removes: Vec<String>,
+    /// Hooks that are applied after the patch's own.
+    #[serde(default)]
+    pub hook: Vec<Hook>,
+}
+
+/// The source that a variant is for.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "snake_case")]
+pub enum Condition {
+    /// This release or a later one.
+    Since(String),
+    /// Source that has this scope. Prefer it to a release, because a branch's version does not identify its code.
+    Exists { file: String, inside: Vec<String> },
+}
+
+/// A pattern that must match in upstream's source, and only in known functions.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Assumption {
+    /// The assumption's id, unique within the patch.
+    pub id: String,
+    /// The file or directory to search.
+    pub under: String,
+    /// An ast-grep pattern.
+    pub find: String,
+    /// The functions that may contain a match, as `fn name`.
+    pub only_in: Vec<String>,
+    /// What to check when the assumption fails.
+    pub why: String,
+}
+
+/// Parses a version, or a release tag such as `v1.20.0`.
+///
+/// # Errors
+/// The text is neither.
+pub fn version(text: &str) -> anyhow::Result<Version> {
+    Version::parse(text.strip_prefix('v').unwrap_or(text))
+        .map_err(|error| anyhow!("{text:?} is not a version: {error}"))
 }
 
 /// A `cargo test` selection for the tests that a patch adds.
@@ -204,7 +268,26 @@ pub fn read_all(folder: &Path) -> anyhow::Result<Vec<Patch>> {
         }
     }
     names.sort();
-    names.iter().map(|name| read(folder, name)).collect()
+    let mut patches = Vec::new();
+    for name in &names {
+        let patch = read(folder, name)?;
+        check_needs(&patch, &patches)?;
+        patches.push(patch);
+    }
+    Ok(patches)
+}
+
+/// Checks that the patches which `patch` needs are applied before it in every build.
+fn check_needs(patch: &Patch, earlier: &[Patch]) -> anyhow::Result<()> {
+    for name in &patch.manifest.needs {
+        let mut earlier = earlier.iter().map(|other| &other.manifest);
+        ensure!(
+            earlier.any(|other| other.name == *name && !other.optional && other.fixed_in.is_none()),
+            "{} needs {name}, which must be an earlier patch without `optional` and `fixed_in`",
+            patch.folder
+        );
+    }
+    Ok(())
 }
 
 fn read(patches: &Path, folder: &str) -> anyhow::Result<Patch> {
@@ -243,10 +326,34 @@ fn check(folder: &str, manifest: &Manifest) -> anyhow::Result<()> {
         ensure!(!value.trim().is_empty(), "{key} is empty");
     }
     let mut seen = BTreeSet::new();
-    for hook in &manifest.hook {
+    if let Some(tag) = &manifest.fixed_in {
+        version(tag)?;
+    }
+    for variant in &manifest.variant {
+        match &variant.when {
+            Condition::Since(tag) => drop(version(tag)?),
+            Condition::Exists { file, .. } => inside_the_tree(file)?,
+        }
+        for id in &variant.removes {
+            ensure!(
+                manifest.hook.iter().any(|hook| hook.id == *id),
+                "a variant removes the unknown hook {id}"
+            );
+        }
+    }
+    let of_variants = manifest.variant.iter().flat_map(|variant| &variant.hook);
+    for hook in manifest.hook.iter().chain(of_variants) {
         hook.action()?;
         inside_the_tree(&hook.file)?;
         ensure!(seen.insert(&hook.id), "duplicate hook id {}", hook.id);
+    }
+    for assumption in &manifest.assume {
+        inside_the_tree(&assumption.under)?;
+        ensure!(
+            seen.insert(&assumption.id),
+            "duplicate id {}",
+            assumption.id
+        );
     }
     for test in &manifest.test {
         test.check()?;

@@ -1,9 +1,13 @@
 //! `cargo ci patch`: applies our patches to a Qdrant source tree. It plans and validates all edits before writing any.
 
+mod assume;
+mod changes;
 pub mod manifest;
 pub mod plan;
 pub mod rule;
+mod select;
 mod state;
+pub mod summary;
 pub mod tree;
 mod verify;
 mod write;
@@ -14,7 +18,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 
 use manifest::Patch;
-use plan::Parts;
+use plan::{Parts, Plan, Status};
 use state::State;
 use tree::Tree;
 
@@ -23,7 +27,7 @@ use crate::{pin, source};
 /// The subcommands of `cargo ci patch`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Apply all patches to a source tree. If one fails, nothing is changed.
+    /// Apply the patches to a source tree. If a required one fails, nothing is changed; an optional one is skipped.
     Apply(Apply),
     /// Check that a source tree has exactly this repository's patches, and optionally run their tests.
     Verify(Verify),
@@ -32,6 +36,12 @@ pub enum Command {
         /// A checkout of Qdrant's source.
         #[arg(long, value_name = "DIR")]
         tree: Option<PathBuf>,
+    },
+    /// Print the statement of our changes to a source tree, for distribution with Qdrant's license.
+    Changes {
+        /// A checkout of Qdrant's source, after `apply`.
+        #[arg(long, value_name = "DIR")]
+        tree: PathBuf,
     },
 }
 
@@ -50,6 +60,9 @@ pub struct Apply {
     /// Apply only the patches' tests, not their fixes, to confirm that the regression tests fail.
     #[arg(long)]
     tests_only: bool,
+    /// Leave out these optional patches, by directory name.
+    #[arg(long, value_name = "PATCH", value_delimiter = ',')]
+    skip: Vec<String>,
 }
 
 /// The options of `cargo ci patch verify`.
@@ -90,7 +103,7 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
             println!(
                 "{}",
                 apply(
-                    &patches,
+                    &without(patches, &options.skip)?,
                     &tree,
                     parts,
                     &options.allow_changed,
@@ -106,7 +119,25 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
             &options.cargo,
         ),
         Command::List { tree } => list(&patches, tree.as_deref()),
+        Command::Changes { tree } => {
+            print!("{}", changes::statement(&patches, &Tree::open(tree)?)?);
+            Ok(())
+        }
     }
+}
+
+/// Removes the patches named in `skip`, which must be optional.
+fn without(mut patches: Vec<Patch>, skip: &[String]) -> anyhow::Result<Vec<Patch>> {
+    let optional = patches.iter().filter(|patch| patch.manifest.optional);
+    let optional: Vec<&str> = optional.map(|patch| patch.folder.as_str()).collect();
+    if let Some(name) = skip.iter().find(|name| !optional.contains(&name.as_str())) {
+        bail!(
+            "cannot skip {name}: the optional patches are {}",
+            optional.join(", ")
+        );
+    }
+    patches.retain(|patch| !skip.contains(&patch.folder));
+    Ok(patches)
 }
 
 /// Applies `patches` to `tree` and returns a summary line.
@@ -132,22 +163,29 @@ fn apply(
     if !plan.applies() {
         bail!("{}", refusals(&plan));
     }
-    let state = State::after(patches, parts, &plan);
+    for one in plan.refusals(Status::Skipped) {
+        eprintln!(
+            "warning: skipping the optional patch {}: {}, {}: {}",
+            one.patch, one.hook, one.file, one.detail
+        );
+    }
+    let state = State::after(parts, &plan);
     let mut files = plan.files.clone();
     files.insert(state::FILE.to_owned(), state.text()?);
     write::all_or_nothing(tree.root(), &files, disk).context("nothing applied")?;
     Ok(format!(
-        "applied {} patches, {} files touched, fingerprint {}",
+        "applied {} of {} patches, {} files touched, fingerprint {}",
+        plan.applied.len(),
         patches.len(),
         plan.files.len(),
         state.fingerprint
     ))
 }
 
-/// One line for each hook that does not apply.
-fn refusals(plan: &plan::Plan) -> String {
+/// One line for each hook of a required patch that does not apply.
+fn refusals(plan: &Plan) -> String {
     let lines: Vec<String> = plan
-        .refusals()
+        .refusals(Status::Failed)
         .map(|one| {
             format!(
                 "{}, {}, {}: {}; the tree is unchanged",
@@ -159,29 +197,45 @@ fn refusals(plan: &plan::Plan) -> String {
 }
 
 fn list(patches: &[Patch], tree: Option<&Path>) -> anyhow::Result<()> {
-    for patch in patches {
-        println!(
-            "{}: {} (covers {})",
-            patch.folder,
-            patch.manifest.summary,
-            patch.manifest.covers.join(", ")
-        );
-    }
-    let Some(tree) = tree else { return Ok(()) };
+    let Some(tree) = tree else {
+        for Patch {
+            folder, manifest, ..
+        } in patches
+        {
+            let kind = if manifest.optional {
+                "optional"
+            } else {
+                "required"
+            };
+            println!(
+                "{folder}: {} ({kind}; covers {})\n    drop when: {}",
+                manifest.summary,
+                manifest.covers.join(", "),
+                manifest.drop_when
+            );
+        }
+        return Ok(());
+    };
     let tree = Tree::open(tree)?;
     if let Some(state) = State::of(&tree)? {
         println!("applied patches: {}", state.patches.join(", "));
-        return verify::check_unmodified(patches, Parts::All, &tree, &state);
+        return verify::check_unmodified(patches, Parts::All, &tree, &state).map(drop);
     }
     let plan = plan::plan(patches, &tree, Parts::All)?;
-    for one in &plan.assessments {
-        println!(
-            "  {}, {}: {:?} {}",
-            one.patch, one.hook, one.verdict, one.detail
-        );
-    }
+    let verdict = summary::verdict(&plan.outcomes);
+    let next = if plan.applies() {
+        "* Run `cargo ci patch apply`, then build and test (docs/upstream.md).\n"
+    } else {
+        ""
+    };
+    print!(
+        "# {}: {verdict}\n\n{}{next}\n{}",
+        tree.root().display(),
+        summary::actions(&plan.outcomes),
+        summary::details(&plan.outcomes, &plan.assessments)
+    );
     if !plan.applies() {
-        bail!("{} hooks do not apply", plan.refusals().count());
+        bail!("{verdict}");
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::manifest::{Action, Hook, Patch};
 use super::rule::{self, Found, Match, Rule};
 use super::tree::Tree;
+use super::{assume, select};
 use crate::hex::hex;
 
 /// The result of matching a hook against a source tree.
@@ -42,26 +43,55 @@ pub struct Assessment {
     pub detail: String,
 }
 
+/// What becomes of a whole patch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    Applied,
+    /// The release has the fix.
+    Retired,
+    /// The patch is optional and does not apply, so none of it is written.
+    Skipped,
+    /// The patch is required and does not apply, so no patch is written.
+    Failed,
+}
+
+/// The result for one patch.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Outcome {
+    /// The patch's directory name.
+    pub patch: String,
+    pub status: Status,
+    /// The condition under which the patch can be removed.
+    pub drop_when: String,
+}
+
 /// The files to write, and the verdict on each hook and new file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// The new contents of each file, by path in the source tree.
     pub files: BTreeMap<String, String>,
-    /// One verdict for each hook and new file.
+    /// One verdict for each assumption, new file and hook.
     pub assessments: Vec<Assessment>,
+    /// One result for each patch.
+    pub outcomes: Vec<Outcome>,
+    /// The patches in `files`, each with the hooks that were selected for the tree.
+    pub applied: Vec<Patch>,
 }
 
 impl Plan {
-    /// Whether every hook and new file applies.
+    /// Whether every required patch applies.
     pub fn applies(&self) -> bool {
-        self.refusals().next().is_none()
+        self.outcomes.iter().all(|one| one.status != Status::Failed)
     }
 
-    /// The hooks and new files that do not apply.
-    pub fn refusals(&self) -> impl Iterator<Item = &Assessment> {
-        self.assessments
-            .iter()
-            .filter(|assessment| assessment.verdict != Verdict::Applied)
+    /// What does not apply in the patches with this status.
+    pub fn refusals(&self, status: Status) -> impl Iterator<Item = &Assessment> {
+        self.assessments.iter().filter(move |assessment| {
+            let mut outcomes = self.outcomes.iter();
+            assessment.verdict != Verdict::Applied
+                && outcomes.any(|one| one.patch == assessment.patch && one.status == status)
+        })
     }
 }
 
@@ -92,49 +122,28 @@ pub fn fingerprint(patches: &[Patch], parts: Parts) -> String {
 /// The tree cannot be read, an upstream file or a patched file is not valid Rust, or a pattern is invalid.
 pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan> {
     let mut plan = Plan::default();
-    let names: Vec<&str> = patches
-        .iter()
-        .map(|patch| patch.manifest.name.as_str())
-        .collect();
-    let marks = [
-        ("@patches@", names.join(",")),
-        ("@fingerprint@", fingerprint(patches, parts)),
-    ];
+    let mut marked = Vec::new();
     for patch in patches {
-        for (file, text) in patch.manifest.file.iter().zip(&patch.texts) {
-            if parts == Parts::TestsOnly && !file.test {
-                continue;
-            }
-            let taken = plan.files.contains_key(&file.to) || tree.read(&file.to)?.is_some();
-            let text = marks
-                .iter()
-                .fold(text.clone(), |text, (mark, with)| text.replace(mark, with));
-            plan.assessments.push(Assessment {
-                patch: patch.folder.clone(),
-                hook: format!("new file {}", file.from),
-                file: file.to.clone(),
-                verdict: if taken {
-                    Verdict::Changed
-                } else {
-                    Verdict::Applied
-                },
-                detail: if taken {
-                    "the file already exists: the tree was patched before, or upstream now uses this name"
-                        .to_owned()
-                } else {
-                    String::new()
-                },
-            });
-            if !taken {
-                plan.files.insert(file.to.clone(), text);
-            }
+        let status = match select::for_tree(patch, tree)? {
+            Some(selected) => one_patch(selected, tree, parts, &mut plan)?,
+            None => Status::Retired,
+        };
+        // The entrypoint reports the effect of each patch that the build marker omits. A retired one has no such effect.
+        if matches!(status, Status::Applied | Status::Retired) {
+            marked.push(patch.manifest.name.as_str());
         }
-        for hook in &patch.manifest.hook {
-            if parts == Parts::TestsOnly && !hook.test {
-                continue;
-            }
-            one_hook(patch, hook, tree, &mut plan)
-                .with_context(|| format!("patch {}, hook {}", patch.folder, hook.id))?;
+        plan.outcomes.push(Outcome {
+            patch: patch.folder.clone(),
+            status,
+            drop_when: patch.manifest.drop_when.clone(),
+        });
+    }
+    let (names, fingerprint) = (marked.join(","), fingerprint(&plan.applied, parts));
+    for file in plan.applied.iter().flat_map(|patch| &patch.manifest.file) {
+        if let Some(text) = plan.files.get_mut(&file.to) {
+            *text = text
+                .replace("@patches@", &names)
+                .replace("@fingerprint@", &fingerprint);
         }
     }
     if plan.applies() {
@@ -145,6 +154,59 @@ pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan
         }
     }
     Ok(plan)
+}
+
+/// Adds a patch to the plan. The edits of an optional patch are kept only if all of them apply.
+fn one_patch(patch: Patch, tree: &Tree, parts: Parts, plan: &mut Plan) -> anyhow::Result<Status> {
+    let (files_before, first) = (plan.files.clone(), plan.assessments.len());
+    let assessment = |hook: String, file: &str, problem: Option<String>| Assessment {
+        patch: patch.folder.clone(),
+        hook,
+        file: file.to_owned(),
+        verdict: if problem.is_some() {
+            Verdict::Changed
+        } else {
+            Verdict::Applied
+        },
+        detail: problem.unwrap_or_default(),
+    };
+    let all = parts == Parts::All;
+    for assumption in patch.manifest.assume.iter().filter(|_| all) {
+        let name = format!("assumption {}", assumption.id);
+        let problem = assume::violation(assumption, tree)
+            .with_context(|| format!("patch {}, {name}", patch.folder))?;
+        plan.assessments
+            .push(assessment(name, &assumption.under, problem));
+    }
+    let files = patch.manifest.file.iter().zip(&patch.texts);
+    for (file, text) in files.filter(|(file, _)| all || file.test) {
+        let taken = plan.files.contains_key(&file.to) || tree.read(&file.to)?.is_some();
+        let problem = taken.then(|| {
+            "the file already exists: the tree was patched before, or upstream now uses this name".to_owned()
+        });
+        plan.assessments.push(assessment(
+            format!("new file {}", file.from),
+            &file.to,
+            problem,
+        ));
+        if !taken {
+            plan.files.insert(file.to.clone(), text.clone());
+        }
+    }
+    for hook in patch.manifest.hook.iter().filter(|hook| all || hook.test) {
+        one_hook(&patch, hook, tree, plan)
+            .with_context(|| format!("patch {}, hook {}", patch.folder, hook.id))?;
+    }
+    let mut assessments = plan.assessments.iter().skip(first);
+    Ok(if assessments.all(|one| one.verdict == Verdict::Applied) {
+        plan.applied.push(patch);
+        Status::Applied
+    } else if patch.manifest.optional {
+        plan.files = files_before;
+        Status::Skipped
+    } else {
+        Status::Failed
+    })
 }
 
 fn one_hook(patch: &Patch, hook: &Hook, tree: &Tree, plan: &mut Plan) -> anyhow::Result<()> {
@@ -160,7 +222,14 @@ fn one_hook(patch: &Patch, hook: &Hook, tree: &Tree, plan: &mut Plan) -> anyhow:
             text
         }
     };
-    let (verdict, detail, places) = assess(hook, text.as_deref(), tree)?;
+    let (verdict, mut detail, places) = assess(hook, text.as_deref(), tree)?;
+    // Earlier hooks have shifted the lines. Report a failure with those of the file that the maintainer opens.
+    if verdict != Verdict::Applied && plan.files.contains_key(&hook.file) {
+        let (on_disk, there, _) = assess(hook, tree.read(&hook.file)?.as_deref(), tree)?;
+        if on_disk == verdict {
+            detail = there;
+        }
+    }
     plan.assessments.push(Assessment {
         patch: patch.folder.clone(),
         hook: hook.id.clone(),

@@ -34,6 +34,8 @@ pub struct Match {
     pub captures: Vec<(String, String)>,
     /// The innermost enclosing function.
     pub function: Option<String>,
+    /// Whether the match is inside a module that follows `#[cfg(test)]`.
+    pub in_test_module: bool,
 }
 
 /// The result of searching a file for a pattern.
@@ -109,6 +111,11 @@ impl Rule {
             .collect();
         closest(near, 0.3)
     }
+}
+
+/// Whether `source` has the scope `inside`.
+pub fn has_scope(source: &str, inside: &[String]) -> bool {
+    scopes(&RUST.ast_grep(source), inside).is_ok()
 }
 
 /// The 1-based number of the first line in the scope `inside` that contains `wanted`, other than as part of a longer
@@ -227,6 +234,12 @@ fn place(found: &NodeMatch<'_, Doc>) -> Match {
             .ancestors()
             .find(|around| &*around.kind() == "function_item")
             .and_then(|around| scope_name(&around)),
+        in_test_module: node.ancestors().any(|around| {
+            &*around.kind() == "mod_item"
+                && around
+                    .prev()
+                    .is_some_and(|before| before.text() == "#[cfg(test)]")
+        }),
     }
 }
 

@@ -6,7 +6,6 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::manifest::Patch;
 use super::plan::{Parts, Plan, fingerprint};
 use super::tree::Tree;
 use crate::hex::hex;
@@ -28,10 +27,14 @@ pub struct State {
 
 impl State {
     /// The state of a tree after `plan` has been written to it.
-    pub fn after(patches: &[Patch], parts: Parts, plan: &Plan) -> Self {
+    pub fn after(parts: Parts, plan: &Plan) -> Self {
         Self {
-            patches: patches.iter().map(|patch| patch.folder.clone()).collect(),
-            fingerprint: fingerprint(patches, parts),
+            patches: plan
+                .applied
+                .iter()
+                .map(|patch| patch.folder.clone())
+                .collect(),
+            fingerprint: fingerprint(&plan.applied, parts),
             files: plan
                 .files
                 .iter()

@@ -11,7 +11,7 @@ use super::manifest::{self, Patch};
 use super::plan::{self, Parts, Verdict};
 use super::tree::Tree;
 use super::write::RealDisk;
-use super::{apply, state};
+use super::{apply, changes, state, without};
 
 const STORE: &str = "\
 pub struct Store;
@@ -369,6 +369,7 @@ fn a_tree_without_history_must_match_the_pin() {
                 allow_changed: vec![],
                 any_release,
                 tests_only: false,
+                skip: vec![],
             }),
         )
     };
@@ -437,6 +438,177 @@ append = \"mod ours;\"
             .unwrap()
             .ends_with("fn main() {}\n\nmod ours;\n")
     );
+}
+
+/// The patch of [`HOOK`], followed by `0002-extra` with this text in its manifest.
+fn with_extra(extra: &str) -> anyhow::Result<Vec<Patch>> {
+    let folder = tempfile::tempdir()?;
+    write_patch(folder.path(), HOOK);
+    let patch = folder.path().join("0002-extra");
+    fs::create_dir(&patch)?;
+    fs::write(patch.join("extra.rs"), "")?;
+    fs::write(
+        patch.join("patch.toml"),
+        format!(
+            "name = \"extra\"\nsummary = \"Extra\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
+             drop_when = \"d\"\ncovers = []\n{extra}\n\
+             [[file]]\nfrom = \"extra.rs\"\nto = \"src/extra.rs\"\n\
+             [[hook]]\nid = \"declare\"\nfile = \"src/main.rs\"\nappend = \"mod extra;\"\n"
+        ),
+    )?;
+    manifest::read_all(folder.path())
+}
+
+const MISFIT: &str = "[[hook]]\nid = \"misfit\"\nfile = \"src/store.rs\"\nfind = \"absent()\"\nbefore = \"extra();\"\n";
+
+fn release(version: &str) -> (TempDir, Tree) {
+    let (folder, tree) = tree(STORE);
+    let manifest = format!("[package]\nversion = \"{version}\"\n");
+    fs::write(folder.path().join("Cargo.toml"), manifest).unwrap();
+    (folder, tree)
+}
+
+fn marker(tree: &Tree) -> String {
+    let text = tree.read("src/ours.rs").unwrap().unwrap();
+    text.split('"').nth(1).unwrap().to_owned()
+}
+
+#[test]
+fn an_optional_patch_that_does_not_fit_leaves_no_trace_and_a_required_one_stops_all() {
+    let (folder, skipped) = tree(STORE);
+    let before = contents(folder.path());
+    let error = put(&with_extra(MISFIT).unwrap(), &skipped).unwrap_err();
+    assert!(
+        error.to_string().starts_with("0002-extra, misfit"),
+        "{error}"
+    );
+    assert_eq!(contents(folder.path()), before);
+
+    let optional = with_extra(&format!("optional = true\n{MISFIT}")).unwrap();
+    assert!(
+        put(&optional, &skipped)
+            .unwrap()
+            .starts_with("applied 1 of 2")
+    );
+    let (other, plain) = tree(STORE);
+    put(&patches(HOOK), &plain).unwrap();
+    assert_eq!(contents(folder.path()), contents(other.path()));
+    assert_eq!(marker(&skipped), "flush");
+    assert!(put(&optional, &skipped).unwrap().contains("nothing to do"));
+    // A tree may lack only optional patches.
+    assert!(put(&with_extra(MISFIT).unwrap(), &skipped).is_err());
+}
+
+#[test]
+fn only_an_optional_patch_can_be_left_out() {
+    let skip = |name: &str| without(with_extra("optional = true").unwrap(), &[name.to_owned()]);
+    assert_eq!(skip("0002-extra").unwrap()[0].folder, "0001-flush");
+    assert_eq!(skip("0002-extra").unwrap().len(), 1);
+    assert!(skip("0001-flush").is_err() && skip("0003-unknown").is_err());
+}
+
+#[test]
+fn a_patch_cannot_need_one_that_may_be_absent() {
+    with_extra("needs = [\"flush\"]").unwrap();
+    assert!(with_extra("needs = [\"extra\"]").is_err());
+    for key in ["optional = true", "fixed_in = \"v2.0.0\""] {
+        let folder = tempfile::tempdir().unwrap();
+        for (patch, name, key) in [("0001-a", "a", key), ("0002-b", "b", "needs = [\"a\"]")] {
+            fs::create_dir(folder.path().join(patch)).unwrap();
+            let text = format!(
+                "name = \"{name}\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
+                 drop_when = \"d\"\ncovers = []\n{key}\n"
+            );
+            fs::write(folder.path().join(patch).join("patch.toml"), text).unwrap();
+        }
+        let error = manifest::read_all(folder.path()).unwrap_err();
+        assert!(error.to_string().starts_with("0002-b needs a,"), "{error}");
+    }
+}
+
+#[test]
+fn a_patch_retires_with_its_release_and_is_not_reported_as_missing() {
+    let patches = with_extra("fixed_in = \"v1.20.0\"").unwrap();
+    for (version, applied) in [
+        ("1.9.0", true),
+        ("1.20.0-dev", true),
+        ("1.20.0", false),
+        ("1.100.0", false),
+    ] {
+        let (_folder, tree) = release(version);
+        put(&patches, &tree).unwrap();
+        assert_eq!(
+            tree.read("src/extra.rs").unwrap().is_some(),
+            applied,
+            "{version}"
+        );
+        assert_eq!(marker(&tree), "flush,extra");
+        let statement = changes::statement(&patches, &tree).unwrap();
+        assert!(statement.contains("* `src/store.rs`\n"), "{statement}");
+        assert_eq!(
+            statement.contains("* `0002-extra`: Extra.\n"),
+            applied,
+            "{statement}"
+        );
+    }
+}
+
+#[test]
+fn a_variant_replaces_hooks_only_in_the_source_that_it_is_for() {
+    for (when, selected) in [
+        ("since = \"v1.20.0\"", true),
+        ("since = \"v1.20.1\"", false),
+        (
+            "exists = { file = \"src/store.rs\", inside = [\"fn save\"] }",
+            true,
+        ),
+        (
+            "exists = { file = \"src/store.rs\", inside = [\"fn load\"] }",
+            false,
+        ),
+        (
+            "exists = { file = \"src/shop.rs\", inside = [\"fn save\"] }",
+            false,
+        ),
+    ] {
+        let patches = patches(&format!(
+            "{HOOK}[[variant]]\nwhen.{when}\nremoves = [\"flush\"]\n\
+             [[variant.hook]]\nid = \"new\"\nfile = \"src/store.rs\"\nappend = \"mod newer;\"\n"
+        ));
+        let (_folder, tree) = release("1.20.0");
+        put(&patches, &tree).unwrap();
+        let text = tree.read("src/store.rs").unwrap().unwrap();
+        let found = (text.contains("mod newer;"), text.contains("ours::flush"));
+        assert_eq!(found, (selected, !selected), "{when}");
+        assert!(put(&patches, &tree).unwrap().contains("nothing to do"));
+    }
+}
+
+#[test]
+fn a_new_caller_that_bypasses_a_matching_hook_stops_the_patch() {
+    let patches = patches(&format!(
+        "{HOOK}[[assume]]\nid = \"writers\"\nunder = \"src\"\nfind = \"$STORE.write($NAME)\"\n\
+         only_in = [\"fn save\"]\nwhy = \"flush there too\"\n"
+    ));
+    let apply = |store: &str| put(&patches, &tree(store).1).map_err(|error| error.to_string());
+    let caller = "fn copy(store: Store) { store.write(\"a\"); }\n";
+    apply(&format!("{STORE}#[cfg(test)]\nmod tests {{ {caller} }}\n")).unwrap();
+    assert_eq!(
+        apply(&format!("{STORE}{caller}")).unwrap_err(),
+        "0001-flush, assumption writers, src: `$STORE.write($NAME)` is new in src/store.rs:10 (fn copy): \
+         flush there too; the tree is unchanged"
+    );
+    let error = apply(&STORE.replace("self.write", "self.put")).unwrap_err();
+    assert!(error.contains("matches nowhere"), "{error}");
+}
+
+#[test]
+fn a_failure_has_the_lines_of_the_unpatched_file() {
+    let twice = HOOK
+        .replace("id = \"flush\"", "id = \"twice\"\nplaces = 2")
+        .replace("$FILE.publish($NAME)", "Ok(())");
+    let (_, detail) = verdict(STORE, &format!("{HOOK}{twice}"));
+    assert!(detail.contains("(line 7)"), "{detail}");
 }
 
 proptest! {

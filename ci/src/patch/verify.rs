@@ -6,6 +6,7 @@ use anyhow::bail;
 
 use super::manifest::{Patch, Test};
 use super::plan::{Parts, fingerprint};
+use super::select;
 use super::state::State;
 use super::tree::Tree;
 use crate::run;
@@ -24,21 +25,22 @@ pub fn run(
         let root = tree.root().display();
         bail!("{root} is not patched: run `cargo ci patch apply --tree {root}` first");
     };
-    check_unmodified(patches, Parts::All, tree, &state)?;
+    let applied = check_unmodified(patches, Parts::All, tree, &state)?;
     println!(
         "the tree has this repository's patches: {}, fingerprint {}",
         state.patches.join(", "),
         state.fingerprint
     );
     if test {
-        for patch in patches {
+        for patch in &applied {
             run_tests(patch, tree, cargo_arguments)?;
         }
     }
     Ok(())
 }
 
-/// Checks that the tree has exactly these patches and that no patched file was modified afterwards.
+/// Checks that the tree has these patches, and that no patched file was modified afterwards. Retired and optional
+/// patches may be absent. Returns the patches that the tree has.
 ///
 /// # Errors
 /// The tree has different patches, or a patched file was modified.
@@ -47,8 +49,14 @@ pub fn check_unmodified(
     parts: Parts,
     tree: &Tree,
     state: &State,
-) -> anyhow::Result<()> {
-    let wanted = fingerprint(patches, parts);
+) -> anyhow::Result<Vec<Patch>> {
+    let mut applied = Vec::new();
+    for patch in patches {
+        if !patch.manifest.optional || state.patches.contains(&patch.folder) {
+            applied.extend(select::for_tree(patch, tree)?);
+        }
+    }
+    let wanted = fingerprint(&applied, parts);
     if state.fingerprint != wanted {
         bail!(
             "{} has other patches ({}, fingerprint {}, expected {wanted}): use a fresh checkout",
@@ -65,7 +73,7 @@ pub fn check_unmodified(
             differing.join(", ")
         );
     }
-    Ok(())
+    Ok(applied)
 }
 
 fn run_tests(patch: &Patch, tree: &Tree, cargo_arguments: &[String]) -> anyhow::Result<()> {

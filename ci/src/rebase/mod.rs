@@ -74,6 +74,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let report = Report {
         tag: options.tag.clone(),
         pinned: pinned_tag.clone(),
+        patches: plan.outcomes,
         hooks: plan.assessments,
         probes: findings,
         rust,

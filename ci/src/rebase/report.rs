@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use super::surface::Difference;
-use crate::patch::plan::{Assessment, Verdict};
+use crate::patch::plan::{Assessment, Outcome, Verdict};
+use crate::patch::summary;
 use crate::probe::Finding;
 
 /// The results of checking one Qdrant release.
@@ -15,7 +16,9 @@ pub struct Report {
     pub tag: String,
     /// The pinned tag that the checked release is compared with.
     pub pinned: String,
-    /// One result for each hook and new file.
+    /// One result for each patch.
+    pub patches: Vec<Outcome>,
+    /// One result for each assumption, new file and hook.
     pub hooks: Vec<Assessment>,
     /// One result for each probe.
     pub probes: Vec<Finding>,
@@ -68,32 +71,53 @@ impl Report {
         out
     }
 
-    fn write(&self, out: &mut String) -> std::fmt::Result {
-        let verdict = match (self.passed(), &self.differences) {
-            (false, _) => "needs work",
-            (true, Err(_)) => "could not be compared",
-            (true, Ok(_)) => "all checks passed",
-        };
-        writeln!(
-            out,
-            "# Qdrant {} against our pin {}: {verdict}\n",
-            self.tag, self.pinned
-        )?;
-        writeln!(
-            out,
-            "## Patches\n\n| patch | hook | file | verdict | location or reason |\n| --- | --- | --- | --- | --- |"
-        )?;
-        for hook in &self.hooks {
-            let detail = cell(&hook.detail);
-            writeln!(
-                out,
-                "| {} | {} | `{}` | {} | {detail} |",
-                hook.patch,
-                hook.hook,
-                hook.file,
-                name(hook.verdict)
-            )?;
+    /// The verdict, and what to do about it as list items.
+    fn verdict(&self) -> (String, String) {
+        let (mut problems, mut actions) = (Vec::new(), summary::actions(&self.patches));
+        if self
+            .hooks
+            .iter()
+            .any(|hook| hook.verdict != Verdict::Applied)
+        {
+            problems.push(summary::verdict(&self.patches));
         }
+        let others = [
+            (
+                self.probes.iter().any(|probe| !probe.holds),
+                "probes fail",
+                "Adapt the entrypoint to each change under Probes, then the probe.",
+            ),
+            (
+                matches!(self.tests, Some(Err(_))),
+                "tests fail",
+                "Fix the build error or the test under Tests.",
+            ),
+            (
+                self.differences.is_err(),
+                "could not be compared",
+                "Fix the cause of the failed comparison, and run the check again.",
+            ),
+        ];
+        for (_, problem, action) in others.into_iter().filter(|(found, ..)| *found) {
+            problems.push(problem.to_owned());
+            actions.push_str(&format!("* {action}\n"));
+        }
+        if problems.is_empty() {
+            problems.push("all checks passed".to_owned());
+            actions.push_str("* Build this source and run the scenarios on it (docs/upstream.md). They were not run.\n");
+        }
+        (problems.join("; "), actions)
+    }
+
+    fn write(&self, out: &mut String) -> std::fmt::Result {
+        let (verdict, actions) = self.verdict();
+        write!(
+            out,
+            "# Qdrant {} against our pin {}: {verdict}\n\n{actions}\n{}",
+            self.tag,
+            self.pinned,
+            summary::details(&self.patches, &self.hooks)
+        )?;
         let failed: Vec<&Finding> = self.probes.iter().filter(|probe| !probe.holds).collect();
         writeln!(
             out,
@@ -138,16 +162,6 @@ impl Report {
     }
 }
 
-fn name(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Applied => "applied",
-        Verdict::Moved => "**moved**",
-        Verdict::Changed => "**changed**",
-        Verdict::Gone => "**gone**",
-        Verdict::AlreadyUpstream => "**already upstream**",
-    }
-}
-
 fn listed(items: &[String]) -> String {
     if items.is_empty() {
         return "none".to_owned();
@@ -159,13 +173,18 @@ fn listed(items: &[String]) -> String {
         .join(", ")
 }
 
-fn cell(text: &str) -> String {
-    text.replace('|', "\\|")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::patch::plan::Status;
+
+    fn patch(patch: &str, status: Status) -> Outcome {
+        Outcome {
+            patch: patch.to_owned(),
+            status,
+            drop_when: "Upstream has `a | b`.".to_owned(),
+        }
+    }
 
     fn hook(hook: &str, verdict: Verdict, detail: &str) -> Assessment {
         Assessment {
@@ -181,6 +200,10 @@ mod tests {
         Report {
             tag: "v2.0.0".to_owned(),
             pinned: "v1.0.0".to_owned(),
+            patches: vec![
+                patch("0001-flush", Status::Failed),
+                patch("0002-wide", Status::Retired),
+            ],
             hooks: vec![
                 hook("declare", Verdict::Applied, "at the end of the file"),
                 hook(
@@ -247,6 +270,7 @@ mod tests {
     #[test]
     fn a_failed_comparison_is_not_reported_as_passed() {
         let mut report = report();
+        report.patches = vec![patch("0001-flush", Status::Applied)];
         report.hooks.truncate(1);
         report.probes.truncate(1);
         assert!(report.markdown().contains(": all checks passed\n"));
@@ -258,6 +282,18 @@ mod tests {
             "{markdown}"
         );
         assert!(!markdown.contains("removed none"), "{markdown}");
+    }
+
+    #[test]
+    fn a_skipped_patch_is_reported_first_but_does_not_block() {
+        let mut report = report();
+        report.patches = vec![patch("0001-flush", Status::Skipped)];
+        report.probes.truncate(1);
+        assert!(!report.passed());
+        let markdown = report.markdown();
+        let head = "# Qdrant v2.0.0 against our pin v1.0.0: the patches apply, except for the optional 0001-flush\n\n\
+                    * Adapt or do without 0001-flush: the image builds";
+        assert!(markdown.starts_with(head), "{markdown}");
     }
 
     #[test]
