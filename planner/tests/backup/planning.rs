@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::create::plan::{BackupOrder, NoPlan, plan_backup, sources_of};
+use planner::backup::create::plan::{BackupOrder, NoPlan, add_sizes, plan_backup, sources_of};
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
@@ -404,4 +404,77 @@ fn sources_leave_an_overloaded_task_one_at_a_time_and_then_stay() {
         on_the_first.push(sources.values().filter(|peer| **peer == 1).count());
     }
     assert_eq!(on_the_first, [2, 1, 1, 1]);
+}
+
+/// The bytes that each peer uploads in consecutive backups of shards with the given previous sources and sizes.
+fn uploads(shards: &[(u64, u64)], backups: usize) -> Vec<[u64; 3]> {
+    let (mut view, mut described, mut order) = (cluster(), described(), order());
+    let template = collection(&mut view, "articles").shards[&ShardId(0)].clone();
+    let ids = || (0..).map(ShardId).zip(shards);
+    let articles = collection(&mut view, "articles");
+    articles.shards = ids().map(|(id, _)| (id, template.clone())).collect();
+    // Only the previous backup knows the sizes.
+    let replicas = articles.shards.values_mut();
+    for replica in replicas.flat_map(|shard| shard.replicas.values_mut()) {
+        replica.bytes = None;
+    }
+    let count = u32::try_from(shards.len()).unwrap();
+    described.insert(name("articles"), Observed::Known(description(count, &[])));
+    order.scope = BackupScope::One(name("articles"));
+    for (shard, (peer, bytes)) in ids() {
+        let collection = name("articles");
+        let of = ShardRef { collection, shard };
+        order.previous.insert(of, (PeerId(*peer), *bytes));
+    }
+    let backup = |_| {
+        let sources = sources(&plan_backup(&order, &view, &described).unwrap());
+        let mut uploads = [0; 3];
+        for (of, (peer, bytes)) in &mut order.previous {
+            *peer = PeerId(sources[&format!("articles/{}", of.shard)]);
+            uploads[usize::try_from(peer.0).unwrap() - 1] += *bytes;
+        }
+        uploads
+    };
+    (0..backups).map(backup).collect()
+}
+
+#[test]
+fn sources_are_balanced_by_size_and_not_by_count() {
+    let two_large_on_one_task = [(1, 900), (1, 800), (2, 1), (2, 1), (3, 5), (3, 5)];
+    let balanced = uploads(&two_large_on_one_task, 6);
+    assert_eq!(balanced[0], [900, 802, 10]);
+    assert_eq!(balanced[2..], [[900, 800, 12]; 4]);
+
+    let equal_bytes = [(1, 9), (1, 9), (1, 9), (1, 9), (2, 36), (3, 36)];
+    assert_eq!(uploads(&equal_bytes, 2), [[36, 36, 36]; 2]);
+}
+
+#[test]
+fn a_shard_keeps_its_source_unless_the_change_is_worth_a_full_upload() {
+    let nearly_even = [(1, 100), (1, 50), (2, 100), (3, 80)];
+    assert_eq!(uploads(&nearly_even, 2), [[150, 100, 80]; 2]);
+    let one_large = [(1, 900), (1, 10), (2, 20), (3, 5)];
+    assert_eq!(uploads(&one_large, 3), [[900, 20, 15]; 3]);
+}
+
+#[test]
+fn the_first_backup_is_shared_out_by_the_sizes_that_the_controller_measured() {
+    let mut view = cluster();
+    for name in ["articles", "notes"] {
+        let shards = collection(&mut view, name).shards.values_mut();
+        for replica in shards.flat_map(|shard| shard.replicas.values_mut()) {
+            replica.bytes = None;
+        }
+    }
+    let mut measured = cluster();
+    let notes = collection(&mut measured, "notes").shards.values_mut();
+    for replica in notes.flat_map(|shard| shard.replicas.values_mut()) {
+        replica.bytes = Some(9_000);
+    }
+    // Only two tasks can upload.
+    view.peers.remove(&PeerId(1));
+    let plan = |view: &_| shown(&plan_backup(&order(), view, &described()).unwrap());
+    assert_eq!(plan(&view), "articles/0=2 articles/1=3 notes/0=2");
+    add_sizes(&mut view, &measured);
+    assert_eq!(plan(&view), "articles/0=3 articles/1=3 notes/0=2");
 }

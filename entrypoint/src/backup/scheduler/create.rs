@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::awaited;
-use planner::backup::create::plan::{CollectionDescriptions, NoPlan};
+use planner::backup::create::plan::{CollectionDescriptions, NoPlan, add_sizes};
 use planner::backup::create::resume::{
     FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up, is_worth_repeating,
 };
@@ -76,7 +76,17 @@ impl BackupScheduler {
     ) -> Result<bool> {
         let Wanted { backup, request } = wanted;
         self.hold_replicas().await;
-        let view = self.survey(cluster).await?;
+        let mut view = self.survey(cluster).await?;
+        let controller = self
+            .shared_status
+            .borrow()
+            .status
+            .controller
+            .cluster
+            .clone();
+        if let Some(controller) = controller {
+            add_sizes(&mut view, &controller.view);
+        }
         let described = describe(&self.client, &view).await;
         let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
         let seen = Observation {

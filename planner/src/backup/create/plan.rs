@@ -66,6 +66,25 @@ pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
         .collect()
 }
 
+/// Copies the replica sizes from `measured`, an earlier view. Without them, the size of a shard is unknown until it has
+/// been backed up.
+pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
+    let Observed::Known(all) = &mut view.collections else {
+        return;
+    };
+    for (name, earlier) in measured.known() {
+        let Some(Observed::Known(collection)) = all.get_mut(name) else {
+            continue;
+        };
+        for (id, shard) in &mut collection.shards {
+            for (peer, replica) in &mut shard.replicas {
+                let earlier = || earlier.shards.get(id)?.replicas.get(peer)?.bytes;
+                replica.bytes = replica.bytes.or_else(earlier);
+            }
+        }
+    }
+}
+
 /// The parameters of a backup to be planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupOrder {
@@ -272,13 +291,10 @@ fn assign_sources(
         Some((shard, to)) if shard == of => Some(*to),
         _ => order.previous.get(of).map(|(peer, _)| *peer),
     };
-    let size = |of: &ShardRef, shard| {
-        bytes(shard).max(order.previous.get(of).map_or(0, |(_, bytes)| *bytes))
-    };
     // Assign shards that keep their previous source first, so that the others are balanced around them.
     unassigned.sort_by_cached_key(|(of, shard)| {
         let stays = sources(view, shard).any(|(peer, ..)| previous(of) == Some(peer));
-        (!stays, Reverse(size(of, shard)), of.clone())
+        (!stays, Reverse(size(order, of, shard)), of.clone())
     });
     let mut load: BTreeMap<TaskId, (u64, u32)> = BTreeMap::new();
     let mut chosen = BTreeMap::new();
@@ -305,7 +321,7 @@ fn assign_sources(
         });
         if let Some(holder) = &holder {
             let (sum, count) = load.entry(holder.task.clone()).or_default();
-            *sum = sum.saturating_add(size(&of, shard));
+            *sum = sum.saturating_add(size(order, &of, shard));
             *count = count.saturating_add(1);
         }
         chosen.insert(of, holder);
@@ -313,10 +329,12 @@ fn assign_sources(
     chosen
 }
 
-/// Picks one shard whose backup source should change, and its new source. A shard qualifies if its current source
-/// uploads more than twice as many shards as another peer with a replica of it, and the smallest such shard is picked.
-/// Without this rebalancing, the first task would remain the source forever. Each move narrows the gap, so the moves
-/// converge.
+/// Picks one shard whose backup source should change, and its new source. Without this, the first task would remain the
+/// source forever.
+///
+/// A new source uploads the shard almost in full. So the current source must upload more than twice as many bytes as
+/// the new one, and the busier of the two must be relieved of at least half of the shard's size. The change with the
+/// greatest relief is picked. Each change narrows the gap, so the changes converge.
 fn shard_to_rebalance(
     order: &BackupOrder,
     view: &ClusterView,
@@ -325,33 +343,37 @@ fn shard_to_rebalance(
     if order.origin != BackupOrigin::Clock {
         return None;
     }
-    let known = || {
-        unassigned
-            .iter()
-            .filter_map(|(of, shard)| Some((of, *shard, *order.previous.get(of)?)))
+    let staying = || {
+        unassigned.iter().filter_map(|(of, shard)| {
+            let (from, stored) = *order.previous.get(of)?;
+            let stays = sources(view, shard).any(|(peer, ..)| peer == from);
+            stays.then_some((of, *shard, from, stored))
+        })
     };
-    let mut counts = BTreeMap::<PeerId, usize>::new();
-    for (_, _, (peer, _)) in known() {
-        *counts.entry(peer).or_default() += 1;
+    let mut loads = BTreeMap::<PeerId, u64>::new();
+    for (of, shard, from, _) in staying() {
+        let load = loads.entry(from).or_default();
+        *load = load.saturating_add(size(order, of, shard));
     }
-    let count = |peer: PeerId| counts.get(&peer).copied().unwrap_or(0);
-    let moves =
-        known()
-            .filter(|(_, _, (_, bytes))| *bytes > 0)
-            .filter_map(|(of, shard, (from, bytes))| {
-                let fit = sources(view, shard).filter(|(peer, node, _)| {
-                    let incomplete = shard
-                        .replicas
-                        .get(peer)
-                        .is_some_and(|replica| replica.missing_data.is_some());
-                    !incomplete
-                        && !is_leaving(view, *peer, node)
-                        && !order.failed_before.contains(&(of.clone(), *peer))
-                });
-                let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| count(*peer))?;
-                (count(from) >= 2 * count(to) + 2).then_some((bytes, of, to))
-            });
-    moves.min().map(|(_, of, to)| (of.clone(), to))
+    let load = |peer: PeerId| loads.get(&peer).copied().unwrap_or(0);
+    // An upload that timed out is resumed from the same source.
+    let uploaded = staying().filter(|(.., stored)| *stored > 0);
+    let changes = uploaded.filter_map(|(of, shard, from, _)| {
+        let fit = sources(view, shard).filter(|(peer, node, _)| {
+            let incomplete = shard
+                .replicas
+                .get(peer)
+                .is_some_and(|replica| replica.missing_data.is_some());
+            !incomplete
+                && !is_leaving(view, *peer, node)
+                && !order.failed_before.contains(&(of.clone(), *peer))
+        });
+        let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| load(*peer))?;
+        let (gap, size) = (load(from).checked_sub(load(to))?, size(order, of, shard));
+        let relief = size.min(gap.checked_sub(size)?);
+        (gap > load(to) && relief >= size.div_ceil(2)).then_some((Reverse(relief), size, of, to))
+    });
+    changes.min().map(|(.., of, to)| (of.clone(), to))
 }
 
 /// The replicas of a shard that are eligible as a backup source.
@@ -409,8 +431,9 @@ fn transfers_from<'a>(
     transfers.filter(move |t| t.shard == of.shard && t.from == peer)
 }
 
-/// The size of a shard, taken from its largest replica. All replicas hold the same points.
-fn bytes(shard: &Shard) -> u64 {
-    let known = shard.replicas.values().filter_map(|replica| replica.bytes);
-    known.max().unwrap_or(0)
+/// The size of a shard: that of its largest replica or of its previous snapshot, whichever is larger.
+fn size(order: &BackupOrder, of: &ShardRef, shard: &Shard) -> u64 {
+    let measured = shard.replicas.values().filter_map(|replica| replica.bytes);
+    let previous = order.previous.get(of).map(|(_, bytes)| *bytes);
+    measured.chain(previous).max().unwrap_or(0)
 }
