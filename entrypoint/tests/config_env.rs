@@ -727,7 +727,11 @@ fn collection_defaults_follow_the_cluster_size() {
         ("1", "1 1 1"),
         ("2", "2 1 2"),
         ("3", "3 2 2"),
-        ("9", "3 2 2"),
+        ("6", "3 2 2"),
+        ("7", "3 2 3"),
+        ("9", "3 2 3"),
+        ("12", "3 2 4"),
+        ("30", "3 2 10"),
     ] {
         assert_eq!(
             collection(&[("ENTRYPOINT_CLUSTER_SIZE", size)]),
@@ -743,6 +747,13 @@ fn collection_defaults_follow_the_cluster_size() {
     ] {
         let pairs = [
             ("ENTRYPOINT_CLUSTER_SIZE", "6"),
+            ("ENTRYPOINT_COPIES", copies),
+        ];
+        assert_eq!(collection(&pairs), expected, "{copies}");
+    }
+    for (copies, expected) in [("1", "1 1 9"), ("2", "2 1 5"), ("9", "9 2 2")] {
+        let pairs = [
+            ("ENTRYPOINT_CLUSTER_SIZE", "9"),
             ("ENTRYPOINT_COPIES", copies),
         ];
         assert_eq!(collection(&pairs), expected, "{copies}");

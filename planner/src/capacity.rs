@@ -3,6 +3,8 @@
 //! The caller passes in the time. The thresholds have hysteresis, so that a value near a threshold does not make the
 //! alarm flap.
 
+pub mod scale_out;
+
 use core::time::Duration;
 use std::collections::VecDeque;
 

@@ -88,8 +88,13 @@ impl Basis {
         self.factor().saturating_sub(1).clamp(1, 2)
     }
 
+    /// The default shard count. Above six tasks it is the lowest that gives every task a replica, because each further
+    /// shard adds a search to every query.
     fn shards(&self) -> u32 {
-        self.cluster_size.min(2)
+        match self.cluster_size {
+            size @ ..=6 => size.min(2),
+            size => size.div_ceil(self.factor().max(1)).max(2),
+        }
     }
 }
 
@@ -186,11 +191,14 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("1"),
     },
-    // Uses a fixed shard count, because Qdrant's default is the current number of peers, which varies during rolling
-    // updates. With two shards and three replicas per shard, each of six tasks holds one replica.
+    // Derives the shard count from the configured size, because Qdrant's default is the current number of peers, which
+    // varies during rolling updates. With custom sharding, Qdrant applies it to each shard key.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
-        value: Value::Number("2; 1 when `ENTRYPOINT_CLUSTER_SIZE` is 1", Basis::shards),
+        value: Value::Number(
+            "2, or 1 for a single task. Above six tasks, `ENTRYPOINT_CLUSTER_SIZE` divided by the default replication factor, rounded up, and at least 2",
+            Basis::shards,
+        ),
         when: When::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
         usual: Some(""),
     },

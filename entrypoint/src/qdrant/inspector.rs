@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use planner::canary::CanaryName;
 use planner::membership::health::Inspection;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::records::Layout;
@@ -20,6 +21,8 @@ const WAIT: Duration = Duration::from_millis(100);
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 /// The delay after an inspection is this multiple of the time that it took, to limit the load on Qdrant.
 const PAUSE_FACTOR: u32 = 20;
+/// The same while Raft keeps committing, when the result is outdated at once and Qdrant is busy with transfers.
+const BUSY_PAUSE_FACTOR: u32 = 100;
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -27,6 +30,7 @@ struct Reading {
     recovery_mode: bool,
     layout: Layout,
     unloaded: BTreeSet<ShardRef>,
+    replicas: usize,
 }
 
 /// The inspection state for one Qdrant process.
@@ -36,7 +40,8 @@ pub(super) struct Inspector {
     latest: Option<Reading>,
     /// Why the last inspection failed.
     failure: Option<String>,
-    next: Option<Instant>,
+    /// When the last inspection ended, and how long it took.
+    last: Option<(Instant, Duration)>,
     /// Forces another inspection even if the commit index has not changed.
     stale: bool,
     /// The number of pending Raft operations in the previous iteration's `/cluster` response.
@@ -55,7 +60,18 @@ impl Inspector {
         let current = self.latest.as_ref().is_some_and(|latest| {
             latest.layout.commit == Some(info.raft.commit) && latest.unloaded.is_empty()
         });
-        let due = self.next.is_none_or(|next| Instant::now() >= next);
+        let healthy = !self.stale
+            && self
+                .latest
+                .as_ref()
+                .is_some_and(|it| it.unloaded.is_empty());
+        let factor = match healthy && stable.is_none() {
+            true => BUSY_PAUSE_FACTOR,
+            false => PAUSE_FACTOR,
+        };
+        let due = self
+            .last
+            .is_none_or(|(ended, took)| ended.elapsed() >= (took * factor).min(LONGEST_PAUSE));
         if self.running.is_none() && (self.stale || !current) && due {
             self.stale = false;
             let (client, peer) = (client.clone(), info.peer_id);
@@ -67,8 +83,8 @@ impl Inspector {
         let Some(running) = &mut self.running else {
             return;
         };
-        let wait = self.next.map_or(FIRST_WAIT, |_| WAIT);
-        self.next.get_or_insert_with(Instant::now);
+        let wait = self.last.map_or(FIRST_WAIT, |_| WAIT);
+        self.last.get_or_insert((Instant::now(), Duration::ZERO));
         let Ok(ended) = tokio::time::timeout(wait, running).await else {
             return;
         };
@@ -77,7 +93,7 @@ impl Inspector {
             Ok((reading, took)) => (reading.map_err(|error| chain(&error)), took),
             Err(panic) => (Err(chain(&panic)), LONGEST_PAUSE),
         };
-        self.next = Some(Instant::now() + (took * PAUSE_FACTOR).min(LONGEST_PAUSE));
+        self.last = Some((Instant::now(), took));
         self.failure = reading.as_ref().err().cloned();
         self.latest = reading.ok().or(self.latest.take());
     }
@@ -102,6 +118,11 @@ impl Inspector {
         latest
             .map(|latest| latest.unloaded.clone())
             .unwrap_or_default()
+    }
+
+    /// The number of replicas on this node, not counting the canary's.
+    pub(super) fn replicas(&self) -> Option<usize> {
+        self.latest.as_ref().map(|latest| latest.replicas)
     }
 
     pub(super) fn failure(&self) -> Option<&str> {
@@ -141,7 +162,12 @@ impl Reading {
             collection: CollectionName(name.clone()),
             shard: ShardId(*shard),
         });
+        let collections = node.replicas.iter();
+        let shards = collections
+            .filter(|(name, _)| CanaryName::parse(name).is_none())
+            .flat_map(|(_, shards)| shards.values());
         Self {
+            replicas: shards.filter(|states| states.contains_key(&peer)).count(),
             recovery_mode: node.recovery_mode,
             layout: Layout {
                 commit,
@@ -187,6 +213,15 @@ mod tests {
     fn the_digest_follows_the_replica_states_and_is_the_same_in_every_version() {
         assert_eq!(digest(&node("Active")), "f012677847f0f974");
         assert_ne!(digest(&node("Dead")), digest(&node("Active")));
+    }
+
+    #[test]
+    fn only_local_replicas_of_ordinary_collections_are_counted() {
+        let mut node = node("Active");
+        let canary = CanaryName::new(7).as_str().to_owned();
+        node.replicas.insert(canary, node.replicas["c"].clone());
+        let replicas = |peer| Reading::new(&node, peer, None).replicas;
+        assert_eq!((replicas(1), replicas(3)), (1, 0));
     }
 
     #[test]

@@ -101,6 +101,11 @@ impl Qdrant {
         self.inspector.unloaded()
     }
 
+    /// The number of local replicas; `None` until Qdrant has been inspected.
+    pub(crate) fn replicas(&self) -> Option<usize> {
+        self.inspector.replicas()
+    }
+
     /// Forces an inspection in the next iteration, even if the commit index has not changed.
     pub(crate) fn inspect_again(&mut self) {
         self.inspector.invalidate();

@@ -5,14 +5,27 @@ use std::time::Duration;
 use jiff::Timestamp;
 use planner::alarms::Raised;
 use planner::alarms::standing::{backup_overdue, canary_fails, copies_missing, node_silent};
+use planner::capacity::scale_out;
 use planner::records::backup::ids::BackupId;
 
 use crate::runtime::status::Status;
 
-/// Returns the active alarms. `interval` is the backup interval, or `None` if backups are disabled.
+/// Returns the disk and memory alarms. If the number of local `replicas` is known, each says whether more tasks can
+/// help.
+pub(crate) fn resources(status: &Status, replicas: Option<usize>) -> Vec<Raised> {
+    let mut alarms = status.seen.resource_alarms.clone();
+    if let Some(advice) = replicas.map(scale_out::advice) {
+        for alarm in &mut alarms {
+            alarm.text = format!("{}; {advice}", alarm.text);
+        }
+    }
+    alarms
+}
+
+/// Returns the other active alarms. `interval` is the backup interval, or `None` if backups are disabled.
 pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
     let seen = &status.seen;
-    let mut alarms = seen.resource_alarms.clone();
+    let mut alarms = Vec::new();
     let peers = seen.peers.iter().flat_map(|peers| peers.iter());
     alarms.extend(peers.filter_map(|(id, peer)| node_silent(*id, peer)));
     alarms.extend(
@@ -83,6 +96,17 @@ mod tests {
     fn names(status: &Status, now: Timestamp) -> Vec<AlarmName> {
         let all = standing(status, Some(MINUTE), now);
         all.into_iter().map(|raised| raised.name).collect()
+    }
+
+    #[test]
+    fn a_disk_alarm_advises_more_tasks_only_if_they_can_take_a_replica() {
+        let mut status = shared_status().status;
+        status.seen.resource_alarms = vec![Raised::new(AlarmName::DiskHigh, "full")];
+        let text = |replicas| resources(&status, replicas).remove(0).text;
+        assert_eq!(text(None), "full");
+        assert!(text(Some(1)).starts_with("full; more tasks cannot help"));
+        assert!(text(Some(1)).contains("more shards"));
+        assert!(text(Some(2)).starts_with("full; more tasks can take over"));
     }
 
     #[test]

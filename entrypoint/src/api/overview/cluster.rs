@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use planner::capacity::scale_out;
 use planner::ids::PeerId;
 use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, ReplicaState, Shard};
@@ -28,6 +29,7 @@ pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
     json!({
         "at": seen.at,
         "wanted_tasks": view.wanted_tasks,
+        "scale_out_limit": scale_out::limit(view),
         "paused": view.paused.as_ref().map(|pause| {
             json!({ "owner": pause.owner, "reason": pause.reason })
         }),

@@ -30,6 +30,24 @@ fn replicas_refer_to_their_nodes_and_show_abnormal_states() {
 }
 
 #[test]
+fn the_overview_says_when_more_tasks_cannot_add_capacity() {
+    let limit = |shards, tasks| {
+        let mut status = controller(shards);
+        let cluster = Arc::get_mut(status.controller.cluster.as_mut().unwrap()).unwrap();
+        cluster.view.wanted_tasks = Some(tasks);
+        let overview = of(&status);
+        overview["cluster"]["scale_out_limit"]
+            .as_str()
+            .map(str::to_owned)
+    };
+    assert_eq!((limit(0, 6), limit(2, 5), limit(4, 9)), (None, None, None));
+    assert!(limit(2, 6).unwrap().starts_with("Each task holds a single"));
+    let idle = limit(2, 12).unwrap();
+    assert!(idle.starts_with("6 of 12 tasks stay idle"), "{idle}");
+    assert!(idle.ends_with("`shard_number` of at least 4."), "{idle}");
+}
+
+#[test]
 fn unknown_values_are_null() {
     let overview = of(&shared_status().status);
     for unknown in ["cluster", "plan", "generation"] {

@@ -79,6 +79,8 @@ function drawZones(overview) {
       ),
     ),
   );
+  const limit = overview.cluster?.scale_out_limit;
+  draw('scale-out', limit, () => limit && el('p', { class: 'soft spaced' }, words(limit)));
 }
 
 /**

@@ -22,6 +22,7 @@ interface Overview {
   nodes: ClusterNode[];
   cluster: {
     wanted_tasks: number | null;
+    scale_out_limit?: string | null;
     paused: { owner: string; reason: string } | null;
     copies: { wanted: number; active: number };
     shards: { all: number; incomplete: number };
