@@ -42,6 +42,7 @@ fn overview() -> Value {
         "nodes": [node("first", Some("a"), "alive"), node("second", Some("b"), "dead"), node("third", None, "alive")],
         "cluster": {
             "at": "2026-12-22T22:00:00Z", "wanted_tasks": 3, "paused": null,
+            "scale_out_limit": "1 of 3 tasks stay idle. Raise `Disk`.",
             "copies": { "wanted": 2, "active": 1 },
             "shards": { "all": 1, "incomplete": 1, "one_copy": 1, "zone_short": 0, "unavailable": 0, "lost": 0 },
             "collections": [
@@ -129,6 +130,7 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
         "The cluster is repairing itself",
         "1 node not responding, 1 of 1 shard under-replicated",
         "Zone unknown",
+        "1 of 3 tasks stay idle. Raise <code>Disk</code>.",
         "status unavailable: timed out",
         "waits for the replacement task",
         "Skipped: not all nodes are reachable.",
