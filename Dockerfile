@@ -19,7 +19,7 @@ FROM qdrant/qdrant:v1.19.0 AS official
 
 FROM ${RUST_IMAGE} AS compiler
 RUN apt-get update && apt-get install --yes --no-install-recommends \
-        clang cmake libprotobuf-dev libunwind-dev pkg-config protobuf-compiler \
+        clang cmake jq libprotobuf-dev libunwind-dev pkg-config protobuf-compiler \
     && cargo install --locked cargo-auditable@0.7.7
 # Keep symbols for panic backtraces. Use thin LTO, because fat LTO of Qdrant needs more memory than many machines have.
 ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_STRIP=debuginfo CARGO_TARGET_DIR=/target
@@ -32,12 +32,14 @@ COPY . .
 FROM ours AS entrypoint-from-source
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=ours,target=/target,sharing=locked \
     find . -type f -exec touch {} + \
-    && cargo auditable build --release --locked --package entrypoint && cp /target/release/entrypoint /
+    && cargo auditable build --release --locked --package entrypoint && cp /target/release/entrypoint / \
+    && ci/notices.sh crates /licenses/entrypoint-crates entrypoint
 
 FROM ${ENTRYPOINT_BINARY_IMAGE} AS entrypoint-binary
 FROM scratch AS entrypoint-from-binary
 # If this fails with "not found", pass --build-context entrypoint-binary=DIR, where DIR contains `entrypoint`.
 COPY --from=entrypoint-binary /entrypoint /
+COPY --from=entrypoint-binary /license[s] /licenses
 
 # Git verifies the fetched source against the pinned commit hash. Qdrant's build reads that hash from GIT_COMMIT_ID.
 FROM ${RUST_IMAGE} AS qdrant-fetched
@@ -54,10 +56,13 @@ COPY --from=qdrant-fetched /source /
 
 FROM ours AS qdrant-patched
 ARG QDRANT_PATCHED=1
+ARG QDRANT_SKIP_PATCHES=
 COPY --from=qdrant-src / /qdrant
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=ours,target=/target,sharing=locked \
     find . -type f -exec touch {} + \
-    && { [ "$QDRANT_PATCHED" = 0 ] || cargo ci patch apply --any-release --tree /qdrant; }
+    && { [ "$QDRANT_PATCHED" = 0 ] \
+        || cargo ci patch apply --any-release --tree /qdrant ${QDRANT_SKIP_PATCHES:+--skip "$QDRANT_SKIP_PATCHES"}; } \
+    && cargo ci patch changes --tree /qdrant >/CHANGES.md
 
 # COPY is cached by content, so Qdrant is rebuilt only when the patched source changes.
 FROM compiler AS qdrant-built
@@ -74,9 +79,24 @@ FROM ${QDRANT_IMAGE} AS qdrant-official
 FROM scratch AS web-ui
 COPY --from=qdrant-official /qdrant/static /
 
+# Separate from the build, so that a change here does not recompile Qdrant.
+FROM compiler AS qdrant-licenses
+RUN apt-get update && apt-get install --yes --no-install-recommends npm
+WORKDIR /build
+COPY ci/notices.sh /
+COPY --from=qdrant-patched /qdrant .
+# No cache mounts: the build fetches the same crates concurrently, and Cargo's lock file is outside those directories.
+RUN /notices.sh crates /licenses/qdrant-crates qdrant --features stacktrace
+COPY --from=qdrant-patched /qdrant/LICENSE /qdrant/NOTIC[E] /CHANGES.md /licenses/qdrant/
+COPY --from=web-ui / /static
+RUN sbom=/static/qdrant-web-ui.spdx.json; \
+    if [ -e "$sbom" ]; then /notices.sh npm /licenses/dashboard-packages "$sbom"; \
+    else echo "warning: the dashboard has no $sbom, so the image has no notices for its packages" >&2; fi
+
 FROM scratch AS qdrant-from-source
 COPY --from=qdrant-built /qdrant /
 COPY --from=qdrant-built /build/config /config
+COPY --from=qdrant-licenses /licenses /licenses
 COPY --from=web-ui / /static
 
 FROM scratch AS qdrant-from-official
@@ -87,10 +107,11 @@ COPY --from=web-ui / /static
 FROM ${QDRANT_BINARY_IMAGE} AS qdrant-binary
 FROM scratch AS qdrant-from-binary
 # If this fails with "not found", pass --build-context qdrant-binary=DIR, where DIR contains `qdrant`.
-# The bracket globs make the other two directories optional.
+# The bracket globs make the other directories optional.
 COPY --from=qdrant-binary --chmod=0755 /qdrant /
 COPY --from=qdrant-binary /confi[g] /config
 COPY --from=qdrant-binary /stati[c] /static
+COPY --from=qdrant-binary /license[s] /licenses
 
 FROM qdrant-from-${QDRANT_FROM} AS qdrant
 FROM entrypoint-from-${ENTRYPOINT_FROM} AS entrypoint
@@ -113,6 +134,7 @@ RUN useradd --uid 1000 --user-group --home-dir /qdrant --no-create-home --shell 
         /qdrant/storage /qdrant/storage.proof /qdrant/snapshots
 COPY --from=qdrant / /qdrant/
 COPY --from=entrypoint --chmod=0755 /entrypoint /qdrant/
+COPY --from=entrypoint /license[s] /qdrant/licenses
 COPY LICENSE /qdrant/
 
 WORKDIR /qdrant

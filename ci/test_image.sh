@@ -40,14 +40,15 @@ find_base() {
     fi
 }
 
-# program FILE NAME: creates an image that contains only this binary.
+# program FILE NAME [DIR]: creates an image that contains only this binary, and DIR/licenses as /licenses.
 program() {
-    tar --create --absolute-names --dereference --transform "s,.*,$2," "$1" | "$docker" import - "$name-$2" >/dev/null
+    tar --create --absolute-names --dereference --transform "s,^/.*,$2," "$1" ${3:+--directory "$3" licenses} |
+        "$docker" import - "$name-$2" >/dev/null
 }
 
-# build_image ENTRYPOINT QDRANT: must run in the root of the repository.
+# build_image ENTRYPOINT QDRANT [DIR]: DIR/licenses has the entrypoint's notices. Must run in the root of the repository.
 build_image() {
-    program "$1" entrypoint
+    program "$1" entrypoint "${3:-}"
     program "$2" qdrant
     "$docker" build --quiet --tag "$name" --build-arg "RUNTIME_BASE=$base" \
         --build-arg QDRANT_FROM=binary --build-arg "QDRANT_BINARY_IMAGE=$name-qdrant" \

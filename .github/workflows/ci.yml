@@ -40,7 +40,7 @@ jobs:
       - name: Compute the image name
         id: name
         env:
-          MADE_OF: ${{ hashFiles('qdrant-src/pin.toml', 'patches/**', 'ci/src/patch/**', 'Dockerfile') }}
+          MADE_OF: ${{ hashFiles('qdrant-src/pin.toml', 'patches/**', 'ci/src/patch/**', 'ci/notices.sh', 'Dockerfile') }}
         run: echo "image=ghcr.io/${GITHUB_REPOSITORY,,}/qdrant:${MADE_OF:0:16}" >>"$GITHUB_OUTPUT"
       - name: Build the image unless it exists
         env:
@@ -56,7 +56,14 @@ jobs:
             # Pull requests from forks get a read-only token.
             if [ "$FORK" != true ]; then docker push "$IMAGE"; fi
           fi
-          docker cp "$(docker create "$IMAGE" none):/qdrant" qdrant
+          container="$(docker create "$IMAGE" none)"
+          docker cp "$container:/qdrant" qdrant
+          docker cp "$container:/licenses" licenses
+      - name: Check the license, the statement of changes and the notices
+        run: |
+          grep --quiet 'Apache License' licenses/qdrant/LICENSE
+          grep --quiet write-fence licenses/qdrant/CHANGES.md
+          ci/notices.sh check licenses/qdrant-crates licenses/dashboard-packages
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: qdrant-${{ matrix.architecture }}
@@ -128,6 +135,6 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: shellcheck --severity warning .ci/run ci/image.sh ci/acceptance.sh ci/test_image.sh
+      - run: shellcheck --severity warning .ci/run ci/image.sh ci/acceptance.sh ci/notices.sh ci/test_image.sh
       - run: go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: pipx run --spec zizmor==1.33.1 zizmor --offline .github/workflows
