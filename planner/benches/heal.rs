@@ -1,5 +1,5 @@
-//! Measures the planning time for 1,000 nodes with 10,000 replicas, in several situations. The target is 100 ms;
-//! `tests/repair/speed.rs` guards against regressions in CI.
+//! Measures the planning time for 1,000 nodes with 10,000 replicas, and for 30 nodes with many collections. The target
+//! is 100 ms; `tests/repair/speed.rs` guards against regressions in CI.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
@@ -35,6 +35,8 @@ fn situations() -> Vec<Situation> {
         ("one node gone", after(|view| large::kill(view, 1))),
         ("100 nodes gone", after(|view| large::kill(view, 100))),
         ("unbalanced", after(large::unbalance)),
+        ("scale-out, 1,000 collections", large::scaled_out(1000)),
+        ("scale-out, 4,000 collections", large::scaled_out(4000)),
         (
             "every shard short and no room",
             after(|view| {

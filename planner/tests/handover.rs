@@ -171,6 +171,7 @@ impl Scene {
                 false => ReplicaState::Other("Dead".to_owned()),
             },
             bytes: None,
+            memory: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };

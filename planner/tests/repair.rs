@@ -48,6 +48,8 @@ mod properties;
 mod qdrant;
 #[path = "repair/quarantine.rs"]
 mod quarantine;
+#[path = "repair/room.rs"]
+mod room;
 #[path = "repair/schedules.rs"]
 mod schedules;
 #[path = "repair/script.rs"]

@@ -120,7 +120,6 @@ pub(crate) fn leader_context() -> LeaderContext {
         voter: true,
         uri: String::new(),
         leaving: false,
-        disk: None,
         task: None,
         details: NodeDetails::default(),
     };

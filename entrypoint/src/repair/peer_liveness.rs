@@ -127,7 +127,6 @@ impl PeerWatch {
             voter: known.as_ref().is_none_or(|known| known.voter),
             uri,
             leaving: false,
-            disk: None,
             task: known.as_ref().map(|known| known.task.clone()),
             zone: known.as_ref().and_then(|known| known.zone.clone()),
             details: known.map(|known| known.details).unwrap_or_default(),

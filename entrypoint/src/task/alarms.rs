@@ -84,7 +84,6 @@ mod tests {
             voter: true,
             uri: "http://10.0.0.7:6335".to_owned(),
             leaving: false,
-            disk: None,
             task: None,
             details: NodeDetails {
                 ending,

@@ -119,7 +119,7 @@ pub struct NodeDetails {
     /// The task's backup verification activity.
     #[serde(rename = "proof", default)]
     pub verification: VerificationReport,
-    /// The task's disk and memory usage and its alarms. Informational only.
+    /// The task's disk and memory usage and its alarms.
     #[serde(rename = "strain", default)]
     pub resources: NodeResources,
     /// The result of the task's inspection of its own Qdrant. Older images do not report it.
@@ -156,7 +156,7 @@ pub struct Layout {
     pub digest: String,
 }
 
-/// A task's disk and memory usage, in bytes, and its alarms. No decision depends on them.
+/// A task's disk and memory usage, in bytes, and its alarms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeResources {
     /// The total size of the disk.
@@ -171,6 +171,9 @@ pub struct NodeResources {
     /// The memory in use that is not backed by files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_used: Option<u64>,
+    /// The task is so loaded that its clients are affected, so it takes part in fewer replica moves.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub busy: bool,
     /// The names of the active alarms. They are strings because a newer image may define other alarms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,

@@ -61,8 +61,6 @@ pub struct ServiceView {
     /// Peers that are not in Raft but on which Qdrant still lists replicas, each with how long this has lasted on the
     /// local clock.
     pub unlisted: BTreeMap<PeerId, Duration>,
-    /// Shards known to be small enough for a peer to transfer several at once.
-    pub small: BTreeMap<CollectionName, BTreeSet<ShardId>>,
     /// The extra replicas that the controller created to replace unreachable ones.
     pub extra: ExtraReplicas,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
@@ -121,21 +119,10 @@ pub struct Peer {
     pub uri: String,
     /// The peer is being drained: its replicas are moved away and it receives no new ones.
     pub leaving: bool,
-    /// The peer's disk space, if measured.
-    pub disk: Option<Disk>,
     /// The peer's task, once it has responded.
     pub task: Option<TaskId>,
     /// The details from the task's latest node report.
     pub details: NodeDetails,
-}
-
-/// The disk space of a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disk {
-    /// Free bytes.
-    pub free: u64,
-    /// Bytes that must stay free after any replica is placed on this disk.
-    pub reserve: u64,
 }
 
 /// A collection's replica placement and transfers.
@@ -165,8 +152,10 @@ pub struct Shard {
 pub struct Replica {
     /// The replica state in consensus.
     pub state: ReplicaState,
-    /// The replica's size, if known.
+    /// The disk space that the replica occupies, once it is measured and included in its task's disk usage.
     pub bytes: Option<u64>,
+    /// An estimate of the memory that the replica needs, excluding the page cache.
+    pub memory: Option<u64>,
     /// How long the replica has been in a state other than Active, measured on the local clock; zero if it is Active.
     pub inactive_for: Duration,
     /// The data that this replica is known to be missing compared with the others.
@@ -334,17 +323,14 @@ impl ClusterView {
         let Some(shard) = collection.shards.get_mut(&name.shard) else {
             return;
         };
-        let needed = needed(shard);
         let recovering = Replica {
             state: ReplicaState::Other("Partial".to_owned()),
-            bytes: shard.replicas.get(&from).and_then(|replica| replica.bytes),
+            bytes: None,
+            memory: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
         shard.replicas.insert(to, recovering);
-        if let Some(disk) = self.peers.get_mut(&to).and_then(|peer| peer.disk.as_mut()) {
-            disk.free = disk.free.saturating_sub(needed);
-        }
     }
 
     fn collection_mut(&mut self, name: &CollectionName) -> Option<&mut Collection> {
@@ -438,16 +424,6 @@ impl Peer {
     pub fn is_stopping(&self) -> bool {
         self.liveness == Liveness::Alive && self.details.ending
     }
-}
-
-/// The disk space needed to receive a replica: twice its size, because the snapshot is unpacked next to itself.
-pub(crate) fn needed(shard: &Shard) -> u64 {
-    let bytes = shard
-        .replicas
-        .values()
-        .filter_map(|replica| replica.bytes)
-        .max();
-    bytes.unwrap_or(0).saturating_mul(2)
 }
 
 /// The number of consecutive comparisons that must find a shard's replicas identical before an extra one is dropped.

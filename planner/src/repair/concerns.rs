@@ -13,10 +13,12 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
+use crate::repair::guard::Refusal;
 use crate::repair::liveness::{DeathWitness, Liveness};
 use crate::repair::memory::ControllerMemory;
 use crate::repair::plan::RepairPlan;
 use crate::repair::settings::ControllerSettings;
+use crate::repair::shortage::{Blocked, Resource, Shortage};
 use crate::repair::waiting::Waiting;
 
 /// The number of consecutive failures of an action that raises an alarm. With backoff, they take about ten minutes.
@@ -79,6 +81,9 @@ pub enum Concern {
         "dead peer {_0} held the only replica of a shard, and the new task with the same IP address cannot join until ENTRYPOINT_LOST_COPY_TIMEOUT expires: stop that task so that ECS starts one with another address"
     )]
     Occupied(PeerId),
+    /// Replicas fit on none of the tasks that could take them.
+    #[display("{_0}: deploy tasks with a larger disk or more memory, or delete data")]
+    NoRoom(Shortage),
     /// The repair of this subject has been blocked for too long.
     #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
     Stuck(ConcernSubject),
@@ -91,6 +96,8 @@ pub enum Concern {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Concerns {
     all: BTreeMap<Concern, ConcernTimer>,
+    /// Shortages are kept apart, because their amounts change with every write.
+    shortages: BTreeMap<(Blocked, Resource), (Shortage, ConcernTimer)>,
     ready: BTreeSet<PeerId>,
 }
 
@@ -155,6 +162,36 @@ impl Concerns {
         // late.
         self.all
             .retain(|_, timer| timer.unseen < settings.sight_timeout);
+        self.observe_shortages(settings, step, plans);
+    }
+
+    fn observe_shortages(
+        &mut self,
+        settings: &ControllerSettings,
+        step: Duration,
+        plans: &[&RepairPlan],
+    ) {
+        for (_, timer) in self.shortages.values_mut() {
+            timer.unseen = timer.unseen.saturating_add(step);
+        }
+        let waiting = plans.iter().flat_map(|plan| &plan.waiting_on);
+        let mut seen = BTreeSet::new();
+        for now in waiting.filter_map(shortage) {
+            let key = (now.blocked, now.resource);
+            if !seen.insert(key) {
+                continue;
+            }
+            let new = || (now.clone(), ConcernTimer::default());
+            let (reported, timer) = self.shortages.entry(key).or_insert_with(new);
+            // Each new message is logged, so ignore small changes.
+            if reported.missing.abs_diff(now.missing) > reported.missing / 4 {
+                reported.clone_from(now);
+            }
+            timer.age = timer.age.saturating_add(timer.unseen);
+            timer.unseen = Duration::ZERO;
+        }
+        self.shortages
+            .retain(|_, (_, timer)| timer.unseen < settings.sight_timeout);
     }
 
     /// Records an iteration in which the cluster state could not be read, `step` after the previous one. Problems
@@ -169,6 +206,7 @@ impl Concerns {
     pub fn alarms(&self, settings: &ControllerSettings) -> Vec<Concern> {
         let is_due = |(concern, timer): &(&Concern, &ConcernTimer)| match concern {
             Concern::Lost(_) | Concern::Fails(_) => true,
+            Concern::NoRoom(_) => timer.age >= settings.dead_timeout,
             Concern::Unavailable(_) | Concern::ClusterUnreadable | Concern::Occupied(_) => {
                 timer.age >= settings.grace_period
             }
@@ -179,7 +217,12 @@ impl Concerns {
             // Use twice `lost_copy_timeout`, by which time any legitimate wait has ended.
             Concern::Stuck(_) => timer.age >= settings.lost_copy_timeout.saturating_mul(2),
         };
-        let all = self.all.iter().filter(is_due);
+        let shortages = self.shortages.values();
+        let shortages: Vec<_> = shortages
+            .map(|(shortage, timer)| (Concern::NoRoom(shortage.clone()), timer))
+            .collect();
+        let shortages = shortages.iter().map(|(concern, timer)| (concern, *timer));
+        let all = self.all.iter().chain(shortages).filter(is_due);
         all.map(|(concern, _)| concern.clone()).collect()
     }
 }
@@ -194,6 +237,17 @@ fn concerns(plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     let unavailable = unavailable.cloned().map(Concern::Unavailable);
     let stuck = plan.waiting_on.iter().filter_map(subject);
     lost.chain(unavailable).chain(stuck.map(Concern::Stuck))
+}
+
+fn shortage(waiting: &Waiting) -> Option<&Shortage> {
+    match waiting {
+        Waiting::NoRoom(shortage)
+        | Waiting::Refused {
+            why: Refusal::DoesNotFit(_, shortage),
+            ..
+        } => Some(shortage),
+        _ => None,
+    }
 }
 
 /// Treats every transfer in progress as potentially stuck, whether or not a repair is waiting for it.
@@ -235,7 +289,8 @@ fn is_of_deployments(concern: &Concern) -> bool {
     )
 }
 
-/// The shard, peer or other subject whose repair is blocked; `None` if the wait is bounded or intentional.
+/// The shard, peer or other subject whose repair is blocked; `None` if the wait is bounded, intentional or
+/// reported as a shortage.
 fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
     match waiting {
         Waiting::Unseen { action, .. }
@@ -246,7 +301,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
         Waiting::Peer { peer, .. } | Waiting::Unlisted { peer, .. } => {
             Some(ConcernSubject::Peer(*peer))
         }
-        Waiting::NoSource(shard) | Waiting::NoPlace(shard) => {
+        Waiting::NoSource(shard) | Waiting::NoPlace(shard) | Waiting::SizeUnknown(shard) => {
             Some(ConcernSubject::Shard(shard.clone()))
         }
         Waiting::Recovering { shard, .. } => Some(ConcernSubject::Shard(shard.clone())),
@@ -256,6 +311,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
             Some(ConcernSubject::Deployment)
         }
         Waiting::Closed(_)
+        | Waiting::NoRoom(_)
         | Waiting::Transfer { .. }
         | Waiting::Resharding(_)
         | Waiting::ZoneUnknown(_)
@@ -303,7 +359,7 @@ impl Concern {
             Self::Lost(_) => AlarmName::ShardLost,
             Self::Unavailable(_) => AlarmName::ShardUnavailable,
             Self::Occupied(_) => AlarmName::AddressOccupied,
-            Self::Stuck(_) => AlarmName::RepairStuck,
+            Self::Stuck(_) | Self::NoRoom(_) => AlarmName::RepairStuck,
             Self::Fails(_) => AlarmName::RepairFails,
         }
     }

@@ -1,17 +1,20 @@
 //! Per-peer and per-collection totals, computed once per iteration and shared by all planning steps.
+//!
+//! A replica that is being moved counts at its target only, so that concurrent moves do not overshoot.
 
 use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
-use crate::names::{CollectionName, ShardRef, Zone};
-use crate::repair::cluster_view::{ClusterView, Disk, needed};
+use crate::names::{CollectionName, ShardId, ShardRef, Zone};
+use crate::repair::action::RepairAction;
+use crate::repair::cluster_view::{ClusterView, Collection, Shard};
+use crate::repair::room::Size;
 
 /// The load on a peer that may receive replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLoad<'a> {
     pub(crate) peer: PeerId,
     pub(crate) zone: Option<&'a Zone>,
-    pub(crate) disk: Option<Disk>,
     /// The peer's task has ECS task protection.
     pub(crate) protected: bool,
     /// Replicas across all collections.
@@ -27,12 +30,11 @@ pub(crate) struct ClusterCounts<'a> {
     pub(crate) eligible: BTreeMap<PeerId, PeerLoad<'a>>,
     /// The replica count of each collection on each peer.
     pub(crate) spread: BTreeMap<&'a CollectionName, BTreeMap<PeerId, u32>>,
-    /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft.
+    /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft. It includes those
+    /// that are being moved away.
     pub(crate) on_other_peers: BTreeMap<PeerId, Vec<ShardRef>>,
-    /// The size of every replica is known.
-    pub(crate) sized: bool,
-    /// The largest free disk space above the reserve on any eligible peer.
-    pub(crate) room: u64,
+    /// A shard of unknown size that is Active on an eligible peer.
+    pub(crate) unmeasured: Option<(&'a CollectionName, ShardId)>,
 }
 
 impl<'a> ClusterCounts<'a> {
@@ -44,7 +46,6 @@ impl<'a> ClusterCounts<'a> {
                     let candidate = PeerLoad {
                         peer: *peer,
                         zone: member.zone.as_ref(),
-                        disk: member.disk,
                         protected: member.is_protected(),
                         replicas: 0,
                         bytes: 0,
@@ -54,35 +55,28 @@ impl<'a> ClusterCounts<'a> {
                 .collect(),
             spread: BTreeMap::new(),
             on_other_peers: BTreeMap::new(),
-            sized: true,
-            room: 0,
+            unmeasured: None,
         };
-        let spare = |disk: Disk| disk.free.saturating_sub(disk.reserve);
-        let rooms = facts
-            .eligible
-            .values()
-            .map(|candidate| candidate.disk.map_or(u64::MAX, spare));
-        facts.room = rooms.max().unwrap_or(0);
         for (name, collection) in view.known() {
             let spread = facts.spread.entry(name).or_default();
             for (id, shard) in &collection.shards {
+                let size = Size::of(shard);
+                for peer in remaining_holders(collection, *id, shard) {
+                    *spread.entry(peer).or_insert(0) += 1;
+                    if let Some(load) = facts.eligible.get_mut(&peer) {
+                        load.replicas += 1;
+                        load.bytes = load.bytes.saturating_add(size.unwrap_or_default().disk);
+                    }
+                }
                 for (peer, replica) in &shard.replicas {
-                    *spread.entry(*peer).or_insert(0) += 1;
-                    facts.sized &= replica.bytes.is_some();
-                    match facts.eligible.get_mut(peer) {
-                        Some(candidate) => {
-                            candidate.replicas += 1;
-                            candidate.bytes =
-                                candidate.bytes.saturating_add(replica.bytes.unwrap_or(0));
-                        }
-                        None => facts
-                            .on_other_peers
-                            .entry(*peer)
-                            .or_default()
-                            .push(ShardRef {
-                                collection: name.clone(),
-                                shard: *id,
-                            }),
+                    if !facts.eligible.contains_key(peer) {
+                        let held = facts.on_other_peers.entry(*peer).or_default();
+                        held.push(ShardRef {
+                            collection: name.clone(),
+                            shard: *id,
+                        });
+                    } else if size.is_none() && replica.is_active() {
+                        facts.unmeasured.get_or_insert((name, *id));
                     }
                 }
             }
@@ -90,20 +84,31 @@ impl<'a> ClusterCounts<'a> {
         facts
     }
 
-    /// Adds a planned replica to the totals.
-    pub(crate) fn place(&mut self, view: &'a ClusterView, name: &ShardRef, peer: PeerId) {
-        let all = view.collections.known();
-        let collection = all.and_then(|all| all.get_key_value(&name.collection));
-        if let Some((collection, _)) = collection {
-            let spread = self.spread.entry(collection).or_default();
-            *spread.entry(peer).or_insert(0) += 1;
+    /// Applies a planned transfer to the totals.
+    pub(crate) fn assume(&mut self, view: &ClusterView, action: &RepairAction) {
+        let Some((name, from, to)) = action.transfer() else {
+            return;
+        };
+        let (Some(shard), Some(spread)) = (view.shard(name), self.spread.get_mut(&name.collection))
+        else {
+            return;
+        };
+        if shard.replicas.contains_key(&to) {
+            return;
         }
-        let needed = view.shard(name).map_or(0, needed);
-        if let Some(candidate) = self.eligible.get_mut(&peer) {
-            candidate.replicas += 1;
-            candidate.bytes = candidate.bytes.saturating_add(needed / 2);
-            if let Some(disk) = &mut candidate.disk {
-                disk.free = disk.free.saturating_sub(needed);
+        let bytes = Size::of(shard).unwrap_or_default().disk;
+        *spread.entry(to).or_insert(0) += 1;
+        if let Some(load) = self.eligible.get_mut(&to) {
+            load.replicas += 1;
+            load.bytes = load.bytes.saturating_add(bytes);
+        }
+        if matches!(action, RepairAction::MoveReplica { .. }) {
+            spread
+                .entry(from)
+                .and_modify(|count| *count = count.saturating_sub(1));
+            if let Some(load) = self.eligible.get_mut(&from) {
+                load.replicas = load.replicas.saturating_sub(1);
+                load.bytes = load.bytes.saturating_sub(bytes);
             }
         }
     }
@@ -113,4 +118,16 @@ impl<'a> ClusterCounts<'a> {
         let spread = self.spread.get(name);
         spread.and_then(|s| s.get(&peer)).copied().unwrap_or(0)
     }
+}
+
+/// The peers that hold the shard once its moves have finished.
+pub(crate) fn remaining_holders(
+    collection: &Collection,
+    id: ShardId,
+    shard: &Shard,
+) -> impl Iterator<Item = PeerId> {
+    shard.replicas.keys().copied().filter(move |peer| {
+        let mut transfers = collection.transfers.iter();
+        !transfers.any(|it| it.shard == id && it.from == *peer && !it.sync)
+    })
 }

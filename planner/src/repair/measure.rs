@@ -18,6 +18,7 @@ use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
+use crate::repair::size_balance::SizeBalance;
 use crate::repair::transfer_method::is_snapshot_to_older_version;
 
 /// How far the cluster is from its desired state.
@@ -71,12 +72,12 @@ pub struct Measure {
     pub leaving: u64,
     /// The sum of squared replica counts, per shard and zone.
     crowding: u64,
+    /// The sum of the peers' squared excess loads of disk and memory.
+    uneven_sizes: u128,
     /// The sum of squared replica counts, per collection and peer.
     uneven_collections: u64,
     /// The sum of squared replica counts, per peer.
     uneven_counts: u64,
-    /// The sum of squared data sizes, per peer.
-    uneven_bytes: u128,
 }
 
 /// Computes the measure of a cluster view.
@@ -165,11 +166,9 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
         sum.uneven_collections += squares(here.into_values());
     }
     sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.replicas));
-    let bytes = facts
-        .eligible
-        .values()
-        .map(|candidate| u128::from(candidate.bytes));
-    sum.uneven_bytes = bytes.map(|bytes| bytes.saturating_mul(bytes)).sum();
+    let balances = SizeBalance::all(view);
+    let excesses = balances.iter().map(SizeBalance::excess);
+    sum.uneven_sizes = excesses.fold(0, u128::saturating_add);
     sum
 }
 

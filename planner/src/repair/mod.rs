@@ -14,6 +14,7 @@
 //! | [`mod@transfer_method`] | the choice of shard transfer method |
 //! | [`mod@plan`] | the choice of the next actions |
 //! | [`waiting`] | the reasons why an action must wait |
+//! | [`shortage`] | the disk space or memory that is missing for replicas |
 //! | [`memory`] | pending actions, backoff after failures, and timers |
 //! | [`measure`] | the termination measure that every action decreases |
 //! | [`concerns`] | alarms for lost shards and stuck repairs |
@@ -41,6 +42,7 @@ pub mod missing_writes;
 pub mod plan;
 pub mod report;
 pub mod settings;
+pub mod shortage;
 pub mod transfer_method;
 pub mod waiting;
 
@@ -49,9 +51,12 @@ mod hung_task;
 mod placement;
 mod plan_builder;
 mod progress;
+mod room;
 mod shard_health;
+mod size_balance;
 mod steps;
 mod transfer_limits;
+mod workload;
 
 pub use action::PlannedAction;
 pub use hung_task::{hung_task, may_be_unready};

@@ -1,15 +1,16 @@
 //! Chooses the target peer for a new replica.
 //!
-//! The criteria, in order: the zone with the fewest replicas of the shard, the fewest replicas of the collection, the
-//! fewest replicas overall, the fewest bytes, ECS task protection, and the lowest peer id. A peer with an unknown
-//! zone could be in any zone, so it never counts as being in a zone without a replica.
+//! Among the peers with room, the criteria are, in order: the zone with the fewest replicas of the shard, the fewest
+//! replicas of the collection, the fewest replicas overall, the fewest bytes, ECS task protection, and the lowest peer
+//! id. A peer with an unknown zone could be in any zone, so it never counts as being in a zone without a replica.
 
 use core::cmp::Reverse;
 
 use crate::ids::PeerId;
 use crate::names::CollectionName;
-use crate::repair::cluster_view::{ClusterView, Disk, Shard, needed};
+use crate::repair::cluster_view::{ClusterView, Shard};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
+use crate::repair::room::{Reserve, Rooms, Shortfall, Size};
 use crate::repair::shard_health::crowd;
 
 /// A candidate peer for a new replica.
@@ -30,18 +31,17 @@ impl ReplicaTarget {
     }
 }
 
-/// All peers that can take a replica of this shard, best first. `without` is a peer whose replica will be removed.
+/// The peers that may have room for a replica of this shard, best first. `without` is a peer whose replica will be
+/// removed.
 pub(crate) fn places(
     view: &ClusterView,
     facts: &ClusterCounts<'_>,
-    name: &CollectionName,
-    shard: &Shard,
+    rooms: &Rooms,
+    (name, shard): (&CollectionName, &Shard),
     without: Option<PeerId>,
+    reserve: Reserve,
 ) -> Vec<ReplicaTarget> {
-    if facts.room < needed(shard) {
-        // Fast path: checking every peer for every shard is slow when all disks are full.
-        return Vec::new();
-    }
+    let size = Size::of(shard).unwrap_or_default();
     let crowd = crowd(view, shard, without);
     let crowded = |candidate: &PeerLoad<'_>| {
         let in_zone = crowd.get(&candidate.zone).copied().unwrap_or(0);
@@ -50,12 +50,12 @@ pub(crate) fn places(
             None => in_zone.max(1),
         }
     };
-    let mut places: Vec<_> = facts
-        .eligible
-        .values()
-        .filter(|candidate| {
-            !shard.replicas.contains_key(&candidate.peer) && has_room_for(candidate.disk, shard)
+    let mut places: Vec<_> = rooms
+        .iter()
+        .filter(|(peer, room)| {
+            room.certain_shortfall(size, reserve).is_none() && !shard.replicas.contains_key(peer)
         })
+        .filter_map(|(peer, _)| facts.eligible.get(peer))
         .map(|candidate| {
             let place = ReplicaTarget {
                 peer: candidate.peer,
@@ -95,8 +95,17 @@ pub(crate) fn sources(
     sources
 }
 
-/// Whether a disk keeps its reserve after receiving a replica of this shard. An unmeasured disk is accepted, so that
-/// it does not block a repair.
-pub(crate) fn has_room_for(disk: Option<Disk>, shard: &Shard) -> bool {
-    disk.is_none_or(|disk| disk.free >= disk.reserve.saturating_add(needed(shard)))
+/// The smallest shortfall among the `suitable` peers without a replica of this shard; `None` if there is no such peer
+/// or one may have room.
+pub(crate) fn closest_fit(
+    rooms: &Rooms,
+    shard: &Shard,
+    reserve: Reserve,
+    suitable: impl Fn(PeerId) -> bool,
+) -> Option<Shortfall> {
+    let size = Size::of(shard).unwrap_or_default();
+    let targets = rooms.iter();
+    let targets = targets.filter(|(id, _)| !shard.replicas.contains_key(id) && suitable(**id));
+    let shortfalls = targets.map(|(_, room)| room.certain_shortfall(size, reserve));
+    shortfalls.min().flatten()
 }

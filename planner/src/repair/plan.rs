@@ -20,22 +20,20 @@
 //!    recover by itself, drop extra replicas, and rebuild those known to be missing data. Only then allow the next
 //!    task to become ready, and choose the next task to drain.
 //! 10. Move a replica if one zone has at least two more replicas of a shard than another.
-//! 11. Rebalance by replicas per collection, then by total replicas, then by bytes, unless a replacement task is
+//! 11. Rebalance by replicas per collection, by disk and memory, and by total replicas, unless a replacement task is
 //!     expected.
 //! 12. Raise replication factors that are too low.
 //!
 //! Steps 10 and 11 and the drop of extra replicas wait while a backup runs, because it may be reading those replicas.
 //!
 //! No new action starts until the previous one is visible in the cluster state. A step may choose several
-//! independent actions: the replicas of one dead peer are dropped together, and missing replicas are created in
-//! parallel as far as [`crate::repair::transfer_limits`] allows. Every other transfer waits until no transfer at all
-//! is in progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
-
-use std::collections::BTreeSet;
+//! independent actions: the replicas of one peer are dropped together, and transfers run in parallel as far as
+//! [`crate::repair::transfer_limits`] allows. Steps 10 and 11 start nothing while an earlier step waits for a transfer,
+//! so they cannot starve it. Rebuilding an Active replica and dropping an extra one wait until no transfer at all is in
+//! progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
 
 use crate::repair::action::PlannedAction;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{self, Refusal};
 use crate::repair::memory::ControllerMemory;
 use crate::repair::plan_builder::PlanBuilder;
@@ -83,17 +81,7 @@ fn planned(
     all: &[steps::Step],
     repairs_disabled: bool,
 ) -> RepairPlan {
-    let mut builder = PlanBuilder {
-        repairs_disabled,
-        settings,
-        memory,
-        view,
-        facts: ClusterCounts::of(view),
-        waiting: Vec::new(),
-        chosen: Vec::new(),
-        after: None,
-        reserved_peers: BTreeSet::new(),
-    };
+    let mut builder = PlanBuilder::new(settings, memory, view, repairs_disabled);
     steps::report_unknowns(&mut builder);
     match memory.unseen() {
         Some((action, age)) => builder.wait(Waiting::Unseen {
@@ -104,6 +92,8 @@ fn planned(
             all.iter().any(|step| step(&mut builder));
         }
     }
+    let shortages = builder.shortages.totals();
+    builder.waiting.extend(shortages.map(Waiting::NoRoom));
     let mut plan = RepairPlan {
         actions: Vec::new(),
         withheld: None,

@@ -6,34 +6,72 @@ use std::collections::BTreeSet;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{PlannedAction, Purpose, RepairAction};
-use crate::repair::cluster_view::ClusterView;
+use crate::repair::cluster_view::{ClusterView, Shard, Transfer};
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{self, Refusal};
 use crate::repair::memory::ControllerMemory;
+use crate::repair::placement::{ReplicaTarget, closest_fit, places};
+use crate::repair::room::{Reserve, Shortfall, Size};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::transfer_limits::may_transfer;
+use crate::repair::shortage::{Blocked, Shortages};
+use crate::repair::transfer_limits::Priority;
 use crate::repair::waiting::Waiting;
+use crate::repair::workload::Workload;
 
 pub(crate) struct PlanBuilder<'a> {
     pub(crate) settings: &'a ControllerSettings,
     pub(crate) memory: &'a ControllerMemory,
     pub(crate) view: &'a ClusterView,
     pub(crate) facts: ClusterCounts<'a>,
+    pub(crate) workload: Workload,
     /// Repairs are disabled, so readiness does not wait for missing replicas.
     pub(crate) repairs_disabled: bool,
     pub(crate) waiting: Vec<Waiting>,
     pub(crate) chosen: Vec<PlannedAction>,
     /// The expected cluster view once all chosen actions have started.
-    pub(crate) after: Option<ClusterView>,
+    after: Option<ClusterView>,
     /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot delay the
     /// replication of that shard.
     pub(crate) reserved_peers: BTreeSet<PeerId>,
+    /// An action waits for a transfer to end.
+    pub(crate) queued: bool,
+    pub(crate) shortages: Shortages,
+    /// The controller's transfers in unreadable collections, and the time since each was last observed.
+    hidden: Vec<(&'a RepairAction, Duration)>,
+    /// The transfers and the full peers that `waiting` already names.
+    awaited: BTreeSet<(ShardRef, PeerId, PeerId)>,
+    full: BTreeSet<PeerId>,
 }
 
 /// The maximum number of actions per plan, so that the cluster view does not go stale while they are submitted.
 const MAX_ACTIONS: usize = 64;
 
-impl PlanBuilder<'_> {
+impl<'a> PlanBuilder<'a> {
+    pub(crate) fn new(
+        settings: &'a ControllerSettings,
+        memory: &'a ControllerMemory,
+        view: &'a ClusterView,
+        repairs_disabled: bool,
+    ) -> Self {
+        Self {
+            settings,
+            memory,
+            view,
+            facts: ClusterCounts::of(view),
+            workload: Workload::of(view),
+            repairs_disabled,
+            waiting: Vec::new(),
+            chosen: Vec::new(),
+            after: None,
+            reserved_peers: BTreeSet::new(),
+            queued: false,
+            shortages: Shortages::default(),
+            hidden: memory.hidden().collect(),
+            awaited: BTreeSet::new(),
+            full: BTreeSet::new(),
+        }
+    }
+
     /// Adds the action to the plan and returns true if it can run now; otherwise records why it must wait.
     pub(crate) fn offer(&mut self, action: RepairAction, purpose: Purpose) -> bool {
         if let Some(failures) = self.memory.resting(&action) {
@@ -45,17 +83,20 @@ impl PlanBuilder<'_> {
             return false;
         }
         let after = self.after.as_ref().unwrap_or(self.view);
-        match guard::may_act_without_gate(self.settings, after, &action) {
+        match guard::may_act_without_gate(self.settings, after, &self.workload, &action) {
             Ok(()) => {
                 let after = self.after.get_or_insert_with(|| self.view.clone());
                 after.assume(&action);
-                if let RepairAction::Replicate { shard, to, .. } = &action {
-                    self.facts.place(self.view, shard, *to);
+                self.facts.assume(self.view, &action);
+                if let Some((shard, from, to)) = action.transfer() {
+                    self.workload.add(self.view, shard, from, to);
                 }
                 self.chosen.push(PlannedAction { action, purpose });
                 true
             }
+            Err(Refusal::NoRoom(peer)) if !self.full.insert(peer) => false,
             Err(why) => {
+                self.queued |= matches!(why, Refusal::Transfer { .. });
                 self.wait(Waiting::Refused { action, why });
                 false
             }
@@ -77,55 +118,139 @@ impl PlanBuilder<'_> {
         self.chosen.len() < MAX_ACTIONS
     }
 
+    /// The peers that may have room for a replica of this shard, best first. `without` is a peer whose replica will be
+    /// removed.
+    pub(crate) fn places(
+        &self,
+        name: &ShardRef,
+        shard: &Shard,
+        without: Option<PeerId>,
+        reserve: Reserve,
+    ) -> Vec<ReplicaTarget> {
+        let (rooms, shard) = (&self.workload.rooms, (&name.collection, shard));
+        places(self.view, &self.facts, rooms, shard, without, reserve)
+    }
+
+    /// Records why no peer can take a replica of this shard.
+    pub(crate) fn no_place(
+        &mut self,
+        blocked: Blocked,
+        name: &ShardRef,
+        shard: &Shard,
+        reserve: Reserve,
+    ) {
+        match closest_fit(&self.workload.rooms, shard, reserve, |_| true) {
+            Some(shortfall) => self.no_room(blocked, name, shard, shortfall),
+            None => self.wait(Waiting::NoPlace(name.clone())),
+        }
+    }
+
+    /// Records what the best target lacks for a replica of this shard.
+    pub(crate) fn no_room(
+        &mut self,
+        blocked: Blocked,
+        name: &ShardRef,
+        shard: &Shard,
+        shortfall: Shortfall,
+    ) {
+        let size = Size::of(shard).unwrap_or_default();
+        self.shortages.add(blocked, name, size, shortfall);
+    }
+
+    /// Whether the shard has a transfer that is in progress or planned.
+    pub(crate) fn is_transferring(&self, shard: &ShardRef) -> bool {
+        let after = self.after.as_ref().unwrap_or(self.view);
+        let collection = after.collection(&shard.collection);
+        collection.is_some_and(|it| it.transfers.iter().any(|it| it.shard == shard.shard))
+    }
+
     /// Whether this transfer can run alongside those in progress. If not, records the one that blocks it.
-    pub(crate) fn can_transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) -> bool {
+    pub(crate) fn can_transfer(
+        &mut self,
+        shard: &ShardRef,
+        from: PeerId,
+        to: PeerId,
+        priority: Priority,
+    ) -> bool {
         let meets = |peer: PeerId| peer == from || peer == to;
-        if self.reserved_peers.iter().copied().any(meets) {
+        if self.reserved_peers.contains(&from) || self.reserved_peers.contains(&to) {
             return false;
         }
-        let after = self.after.as_ref().unwrap_or(self.view);
-        let mut hidden = self.memory.hidden();
-        let hidden = hidden.find(|(action, _)| {
+        let hidden = self.hidden.iter().copied().find(|(action, _)| {
             let transfer = action.transfer();
             transfer.is_some_and(|(_, from, to)| meets(from) || meets(to))
         });
-        let why = match (hidden, may_transfer(after, shard, from, to)) {
-            (Some((action, age)), _) => Waiting::Unseen {
-                action: action.clone(),
-                age,
-            },
-            (None, Err(Refusal::Transfer { shard, from, to })) => {
-                Waiting::Transfer { shard, from, to }
-            }
-            (None, _) => return true,
-        };
-        if !self.waiting.contains(&why) {
-            self.wait(why);
+        if let Some((action, age)) = hidden {
+            self.await_hidden(action, age);
+            return false;
         }
-        false
+        let after = self.after.as_ref().unwrap_or(self.view);
+        let traffic = &self.workload.traffic;
+        match traffic.admits(self.settings, after, (shard, from, to), priority) {
+            Err(Refusal::Transfer { shard, from, to }) => {
+                self.await_transfer(shard, from, to);
+                false
+            }
+            _ => true,
+        }
     }
 
     pub(crate) fn wait(&mut self, why: Waiting) {
         self.waiting.push(why);
     }
 
+    fn await_transfer(&mut self, shard: ShardRef, from: PeerId, to: PeerId) {
+        self.queued = true;
+        if self.awaited.insert((shard.clone(), from, to)) {
+            self.wait(Waiting::Transfer { shard, from, to });
+        }
+    }
+
+    fn await_hidden(&mut self, action: &RepairAction, age: Duration) {
+        self.queued = true;
+        if let Some((shard, from, to)) = action.transfer()
+            && self.awaited.insert((shard.clone(), from, to))
+        {
+            let action = action.clone();
+            self.wait(Waiting::Unseen { action, age });
+        }
+    }
+
     /// Whether no transfer is in progress. Otherwise records one of them as the reason for waiting.
     pub(crate) fn no_transfer_running(&mut self) -> bool {
-        let why = match (self.view.transfers().next(), self.memory.hidden().next()) {
-            (Some((name, transfer)), _) => Waiting::Transfer {
-                shard: ShardRef {
+        self.none_running(|_| true)
+    }
+
+    fn none_running(&mut self, counts: impl Fn(&Transfer) -> bool) -> bool {
+        let running = self.view.transfers().find(|(_, it)| counts(it));
+        match (running, self.hidden.first().copied()) {
+            (Some((name, transfer)), _) => {
+                let shard = ShardRef {
                     collection: name.clone(),
                     shard: transfer.shard,
-                },
-                from: transfer.from,
-                to: transfer.to,
-            },
-            (None, Some((action, age))) => Waiting::Unseen {
-                action: action.clone(),
-                age,
-            },
+                };
+                self.await_transfer(shard, transfer.from, transfer.to);
+            }
+            (None, Some((action, age))) => self.await_hidden(action, age),
             (None, None) => return true,
+        }
+        false
+    }
+
+    /// Whether optional moves may start: no replica is being repaired, no backup is running, and every size is known
+    /// unless no disk is measured either. Otherwise records the reason for waiting.
+    pub(crate) fn may_rebalance(&mut self) -> bool {
+        if !self.none_running(|transfer| transfer.sync) || !self.no_backup_running() {
+            return false;
+        }
+        let measured = (self.workload.rooms.iter()).any(|(_, room)| room.is_measured());
+        let Some((name, shard)) = self.facts.unmeasured.filter(|_| measured) else {
+            return true;
         };
+        let why = Waiting::SizeUnknown(ShardRef {
+            collection: name.clone(),
+            shard,
+        });
         if !self.waiting.contains(&why) {
             self.wait(why);
         }

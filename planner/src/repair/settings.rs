@@ -1,8 +1,8 @@
-//! The controller's timeouts and thresholds.
+//! The controller's timeouts and limits.
 
 use core::time::Duration;
 
-/// The controller's timeouts and rebalancing thresholds.
+/// The controller's timeouts and limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerSettings {
     /// The maximum age of the peer status on which an irreversible action may be based: one heartbeat interval.
@@ -39,10 +39,10 @@ pub struct ControllerSettings {
     pub backoff_first: Duration,
     /// The maximum backoff.
     pub backoff_longest: Duration,
-    /// Rebalancing by size requires the larger peer to hold at least this percentage of the smaller peer's bytes.
-    pub balance_percent: u64,
-    /// Rebalancing by size also requires the two peers to differ by at least this many bytes.
-    pub balance_bytes: u64,
+    /// Qdrant's `incoming_shard_transfers_limit`, if the user set it: the most transfers of one collection to a peer.
+    pub incoming_transfers: Option<usize>,
+    /// Qdrant's `outgoing_shard_transfers_limit`, if the user set it: the most transfers of one collection from a peer.
+    pub outgoing_transfers: Option<usize>,
     /// Collections with a lower replication factor are raised to this one; `None` leaves them unchanged.
     pub wanted_factor: Option<u32>,
 }
@@ -65,8 +65,8 @@ impl Default for ControllerSettings {
             sight_timeout: Duration::from_secs(10),
             backoff_first: Duration::from_secs(10),
             backoff_longest: Duration::from_secs(10 * 60),
-            balance_percent: 200,
-            balance_bytes: 1 << 30,
+            incoming_transfers: None,
+            outgoing_transfers: None,
             wanted_factor: None,
         }
     }

@@ -1,41 +1,128 @@
 //! Limits the number of concurrent shard transfers.
 //!
-//! Qdrant starts every requested transfer immediately. Each one needs disk space for a snapshot on the source, and
-//! for the snapshot and its unpacked files on the target. A peer therefore takes part in one transfer at a time, or
-//! in several if all of them are known to be small. A shard never has two concurrent transfers.
+//! Qdrant starts every requested transfer immediately. A large one saturates the disks or the network of both peers,
+//! while a small one mostly waits for Raft. A peer therefore takes part in one transfer at a time, or in several if all
+//! of them are known to be small. A shard never has two concurrent transfers.
+
+use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
-use crate::names::{CollectionName, ShardId, ShardRef};
-use crate::repair::cluster_view::ClusterView;
+use crate::names::{CollectionName, ShardRef};
+use crate::repair::cluster_view::{ClusterView, Peer, Shard, Transfer};
 use crate::repair::guard::{Refusal, transfer_refusal};
+use crate::repair::room::Size;
+use crate::repair::settings::ControllerSettings;
 
 /// The maximum number of concurrent transfers of small shards per peer. A limit of 64 is no faster (`bench-many`): the
 /// target lags so far behind in Raft that Qdrant's ten-second waits time out.
 const SMALL_AT_ONCE: usize = 16;
+/// The maximum size of a small shard on disk.
+const SMALL: u64 = 64 << 20;
 
-/// Checks that this transfer may run alongside those in progress.
-pub(crate) fn may_transfer(
-    view: &ClusterView,
-    shard: &ShardRef,
-    from: PeerId,
-    to: PeerId,
-) -> Result<(), Refusal> {
-    let is_small = |name: &CollectionName, id: ShardId| {
-        let small = &view.service.small;
-        small.get(name).is_some_and(|shards| shards.contains(&id))
-    };
-    let small = is_small(&shard.collection, shard.shard);
-    let (mut at_source, mut at_target) = (0, 0);
-    for (name, other) in view.transfers() {
-        let same = *name == shard.collection && other.shard == shard.shard;
-        let ends = |peer: PeerId| other.from == peer || other.to == peer;
-        at_source += usize::from(ends(from));
-        at_target += usize::from(ends(to));
-        let meets = ends(from) || ends(to);
-        let full = at_source.max(at_target) >= SMALL_AT_ONCE;
-        if same || (meets && (full || !small || !is_small(name, other.shard))) {
-            return Err(transfer_refusal(name, other));
+/// Whether a transfer gives way to clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// Data is at risk until the transfer ends.
+    Urgent,
+    /// A busy peer takes part in only one such transfer at a time.
+    Yielding,
+}
+
+impl Priority {
+    /// A move loses nothing by waiting, unless its source is shutting down.
+    pub(crate) fn of_move(view: &ClusterView, from: PeerId) -> Self {
+        match view.peers.get(&from).is_some_and(Peer::is_stopping) {
+            true => Self::Urgent,
+            false => Self::Yielding,
         }
     }
-    Ok(())
+}
+
+/// The transfers in progress at each peer.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic(BTreeMap<PeerId, PeerTraffic>);
+
+#[derive(Debug)]
+struct PeerTraffic {
+    count: usize,
+    all_small: bool,
+    /// The transfer that a refusal names: the first large one, or else the first.
+    named: (ShardRef, PeerId, PeerId),
+}
+
+impl Traffic {
+    pub(crate) fn of(view: &ClusterView) -> Self {
+        let mut traffic = Self::default();
+        for (name, transfer) in view.transfers() {
+            let shard = ShardRef {
+                collection: name.clone(),
+                shard: transfer.shard,
+            };
+            traffic.add(view, &shard, transfer.from, transfer.to);
+        }
+        traffic
+    }
+
+    pub(crate) fn add(&mut self, view: &ClusterView, shard: &ShardRef, from: PeerId, to: PeerId) {
+        let small = view.shard(shard).is_some_and(is_small);
+        for peer in [from, to] {
+            let running = self.0.entry(peer).or_insert_with(|| PeerTraffic {
+                count: 0,
+                all_small: small,
+                named: (shard.clone(), from, to),
+            });
+            running.count += 1;
+            if running.all_small && !small {
+                (running.all_small, running.named) = (false, (shard.clone(), from, to));
+            }
+        }
+    }
+
+    /// Checks that this transfer may run alongside those in progress.
+    pub(crate) fn admits(
+        &self,
+        settings: &ControllerSettings,
+        view: &ClusterView,
+        (shard, from, to): (&ShardRef, PeerId, PeerId),
+        priority: Priority,
+    ) -> Result<(), Refusal> {
+        let collection = view.collection(&shard.collection);
+        let transfers = collection.map_or(&[][..], |it| it.transfers.as_slice());
+        if let Some(same) = transfers.iter().find(|it| it.shard == shard.shard) {
+            return Err(transfer_refusal(&shard.collection, same));
+        }
+        for peer in [from, to] {
+            let Some(running) = self.0.get(&peer) else {
+                continue;
+            };
+            let busy = |peer: &Peer| peer.details.resources.busy;
+            if running.count >= SMALL_AT_ONCE
+                || !running.all_small
+                || !view.shard(shard).is_some_and(is_small)
+                || (priority == Priority::Yielding && view.peers.get(&peer).is_some_and(busy))
+            {
+                let (shard, from, to) = running.named.clone();
+                return Err(Refusal::Transfer { shard, from, to });
+            }
+        }
+        let incoming = transfers.iter().filter(|it| it.to == to);
+        within(settings.incoming_transfers, &shard.collection, incoming)?;
+        let outgoing = transfers.iter().filter(|it| it.from == from);
+        within(settings.outgoing_transfers, &shard.collection, outgoing)
+    }
+}
+
+/// Checks one of Qdrant's limits, which apply per collection and peer. A limit of zero allows one transfer, because it
+/// would otherwise stop all repairs.
+fn within<'a>(
+    limit: Option<usize>,
+    name: &CollectionName,
+    mut running: impl Iterator<Item = &'a Transfer>,
+) -> Result<(), Refusal> {
+    let last = limit.and_then(|limit| running.nth(limit.saturating_sub(1)));
+    last.map_or(Ok(()), |last| Err(transfer_refusal(name, last)))
+}
+
+fn is_small(shard: &Shard) -> bool {
+    Size::of(shard).is_some_and(|size| size.disk <= SMALL)
 }

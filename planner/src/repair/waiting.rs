@@ -9,6 +9,7 @@ use crate::records::Grant;
 use crate::repair::action::RepairAction;
 use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
+use crate::repair::shortage::Shortage;
 
 /// Why the cluster is not known to be fully replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +92,10 @@ pub enum Waiting {
     NoSource(ShardRef),
     /// No peer can take another replica of the shard.
     NoPlace(ShardRef),
+    /// Replicas fit on none of the peers that could take them.
+    NoRoom(Shortage),
+    /// Zone spreading and rebalancing wait until this shard is measured.
+    SizeUnknown(ShardRef),
     /// Replication waits for the replacement task, to avoid creating a replica that would have to move again.
     Replacement {
         /// The under-replicated shard.
@@ -208,6 +213,10 @@ impl fmt::Display for Waiting {
                 write!(f, "shard {shard} has no Active replica on a reachable peer")
             }
             Self::NoPlace(shard) => write!(f, "no peer can take another replica of {shard}"),
+            Self::NoRoom(shortage) => shortage.fmt(f),
+            Self::SizeUnknown(shard) => {
+                write!(f, "rebalancing waits until the size of shard {shard} is known")
+            }
             Self::Replacement { shard, left } => write!(
                 f,
                 "replication of {shard} waits up to {} s for the replacement task",

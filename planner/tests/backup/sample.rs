@@ -65,6 +65,7 @@ pub fn copy(bytes: u64) -> Replica {
     Replica {
         state: ReplicaState::Active,
         bytes: Some(bytes),
+        memory: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     }
@@ -78,7 +79,6 @@ pub fn cluster() -> ClusterView {
         voter: true,
         uri: String::new(),
         leaving: false,
-        disk: None,
         task: Some(task(id)),
         details: NodeDetails::default(),
     };

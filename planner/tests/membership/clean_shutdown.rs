@@ -450,6 +450,7 @@ fn copies(at: &[u64]) -> Collections {
         let copy = Replica {
             state: ReplicaState::Active,
             bytes: None,
+            memory: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };

@@ -10,11 +10,13 @@ use planner::repair::guard::Refusal;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
+use planner::repair::shortage::{Blocked, Resource, Shortage};
 
 use crate::guards::{
-    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dark, full, hold, live, may,
+    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dark, disk, hold, live, may,
     resharding, shard, transfer, under_way, unhold, unread, unsure,
 };
+use crate::sim::GIB;
 
 const FIVE: PeerId = PeerId(5);
 
@@ -84,7 +86,19 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
             },
             Refusal::NotWhole(shard(0)),
         ),
-        (full_disks, Refusal::NoRoom(TWO)),
+        (
+            full_disks,
+            Refusal::DoesNotFit(
+                TWO,
+                Shortage {
+                    blocked: Blocked::Drain,
+                    resource: Resource::Disk,
+                    shard: shard(0),
+                    replicas: 2,
+                    missing: 2 * GIB,
+                },
+            ),
+        ),
         (
             |v| v.service.orders_unread = Some("timed out".to_owned()),
             Refusal::OrdersUnread("timed out".to_owned()),
@@ -122,9 +136,8 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
 }
 
 fn full_disks(view: &mut ClusterView) {
-    full(view);
-    for peer in [THREE, FIVE] {
-        view.peers.get_mut(&peer).unwrap().disk = view.peers[&FOUR].disk;
+    for peer in [THREE, FOUR, FIVE] {
+        disk(view, peer, 2 * GIB);
     }
 }
 
@@ -552,4 +565,61 @@ fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained()
         hold(&mut view, id, FIVE, true);
     }
     assert_eq!(serve(&view), Ok(()));
+}
+
+/// Peers 1 to 4 are outdated and have disks of 20 GiB. Peer 5 runs the target revision on a disk of the given size.
+fn update_to(size: u64) -> ClusterView {
+    let mut view = good();
+    for peer in [ONE, TWO, THREE, FOUR] {
+        details(&mut view, peer).revision = Some("app:1".to_owned());
+        disk(&mut view, peer, 18 * GIB);
+    }
+    let resources = &mut details(&mut view, FIVE).resources;
+    (resources.disk_size, resources.disk_free) = (Some(size), Some(size));
+    view
+}
+
+#[test]
+fn an_update_to_smaller_tasks_needs_room_for_all_replicas_on_the_new_tasks() {
+    assert_eq!(drain_peer_two(&update_to(3 * GIB)), Ok(()));
+    // Either replica would fit alone, and both would fit on the outdated peers.
+    let Err(Refusal::DoesNotFit(TWO, shortage)) = drain_peer_two(&update_to(2 * GIB)) else {
+        panic!("the drain must be refused");
+    };
+    assert_eq!((shortage.shard, shortage.replicas), (shard(1), 1));
+    assert_eq!(shortage.missing, 2 * GIB / 20 * 2);
+
+    let mut view = update_to(20 * GIB);
+    for (peer, limit) in [(TWO, 8 * GIB), (FIVE, GIB)] {
+        let resources = &mut details(&mut view, peer).resources;
+        (resources.memory_limit, resources.memory_used) = (Some(limit), Some(0));
+    }
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    for shard in collection(&mut view).shards.values_mut() {
+        (shard.replicas.values_mut()).for_each(|it| it.memory = Some(GIB / 2));
+    }
+    let refusal = drain_peer_two(&view);
+    let short = |it: &Shortage| it.resource == Resource::Memory;
+    assert!(
+        matches!(&refusal, Err(Refusal::DoesNotFit(_, it)) if short(it)),
+        "{refusal:?}"
+    );
+}
+
+/// An old task was stopped to make room for its successor, which then turned out to be too small.
+#[test]
+fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_missing() {
+    let mut view = good();
+    unhold(&mut view, 0, TWO);
+    hold(&mut view, 1, THREE, true);
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
+    for peer in [TWO, THREE, FOUR, FIVE] {
+        disk(&mut view, peer, GIB);
+    }
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    // A task that holds such a shard stays.
+    unhold(&mut view, 0, ONE);
+    hold(&mut view, 0, TWO, true);
+    disk(&mut view, ONE, GIB);
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
 }

@@ -8,12 +8,14 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Disk, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
+    ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
 };
 use planner::repair::guard::{self, Refusal};
 use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use planner::repair::missing_writes::MissingData;
 use planner::repair::settings::ControllerSettings;
+
+use crate::sim::GIB;
 
 pub const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 pub const ONE: PeerId = PeerId(1);
@@ -38,7 +40,8 @@ pub fn ends(view: &mut ClusterView, peer: PeerId) {
 pub fn copy(active: bool) -> Replica {
     Replica {
         state: ReplicaState::parse(if active { "Active" } else { "Dead" }),
-        bytes: Some(100),
+        bytes: Some(GIB),
+        memory: None,
         inactive_for: if active { Duration::ZERO } else { LONG },
         missing_data: None,
     }
@@ -53,7 +56,6 @@ pub fn good() -> ClusterView {
         voter: true,
         uri: String::new(),
         leaving: false,
-        disk: None,
         task: None,
         details: Default::default(),
     };
@@ -498,12 +500,14 @@ fn busy(view: &mut ClusterView) {
     collection(view).transfers.push(transfer);
 }
 
-pub fn full(view: &mut ClusterView) {
-    let disk = Disk {
-        free: 299,
-        reserve: 100,
-    };
-    view.peers.get_mut(&FOUR).unwrap().disk = Some(disk);
+/// Gives the peer a disk of 20 GiB.
+pub fn disk(view: &mut ClusterView, peer: PeerId, free: u64) {
+    let resources = &mut view.peers.get_mut(&peer).unwrap().details.resources;
+    (resources.disk_size, resources.disk_free) = (Some(20 * GIB), Some(free));
+}
+
+fn full(view: &mut ClusterView) {
+    disk(view, FOUR, 3 * GIB - 1);
 }
 
 #[test]

@@ -6,9 +6,8 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Disk, Peer, Replica, ReplicaState, Shard,
-};
+use planner::records::{NodeDetails, NodeResources};
+use planner::repair::cluster_view::{ClusterView, Collection, Peer, Replica, ReplicaState, Shard};
 use planner::repair::liveness::{DeathWitness, Liveness};
 
 /// The number of nodes in the cluster.
@@ -27,12 +26,15 @@ pub fn large() -> ClusterView {
             voter: true,
             uri: format!("http://10.0.0.{id}:6335/"),
             leaving: false,
-            disk: Some(Disk {
-                free: 1 << 40,
-                reserve: 1 << 30,
-            }),
             task: None,
-            details: Default::default(),
+            details: NodeDetails {
+                resources: NodeResources {
+                    disk_size: Some(1 << 40),
+                    disk_free: Some(1 << 40),
+                    ..NodeResources::default()
+                },
+                ..NodeDetails::default()
+            },
         };
         (PeerId(id), peer)
     });
@@ -42,6 +44,7 @@ pub fn large() -> ClusterView {
         let copy = Replica {
             state: ReplicaState::Active,
             bytes: Some(1 << 20),
+            memory: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
@@ -101,10 +104,7 @@ pub fn kill(view: &mut ClusterView, count: u64) {
 /// The worst case for placement: dead peers are removed, every shard is missing a replica, and all disks are full.
 pub fn starve(view: &mut ClusterView) {
     for peer in view.peers.values_mut() {
-        peer.disk = Some(Disk {
-            free: 0,
-            reserve: 1,
-        });
+        peer.details.resources.disk_free = Some(0);
     }
     view.peers
         .retain(|_, peer| peer.liveness == Liveness::Alive);
@@ -137,4 +137,34 @@ fn shards(
         };
         entry.shards.values_mut()
     })
+}
+
+/// Thirty nodes, of which the second half are empty, and this many collections of two shards.
+pub fn scaled_out(collections: usize) -> ClusterView {
+    let mut view = large();
+    view.peers.retain(|id, _| id.0 <= 30);
+    view.wanted_tasks = Some(30);
+    let template = shards(&mut view.collections).next().cloned();
+    let replica = template.and_then(|mut shard| shard.replicas.pop_first());
+    let Some((_, replica)) = replica else {
+        panic!("the cluster has replicas");
+    };
+    let collection = |number: u64| {
+        let shard = |id: u32| {
+            let first = (number * 2 + u64::from(id)) * 3;
+            let holders = (first..first + 3).map(|n| (PeerId(n % 15 + 1), replica.clone()));
+            let (key, replicas) = (None, holders.collect());
+            (ShardId(id), Shard { key, replicas })
+        };
+        let collection = Collection {
+            factor: 3,
+            resharding: false,
+            shards: (0..2).map(shard).collect(),
+            transfers: Vec::new(),
+        };
+        let name = format!("c{number:05}");
+        (name.as_str().into(), Observed::Known(collection))
+    };
+    view.collections = Observed::Known((0..).map(collection).take(collections).collect());
+    view
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
-use planner::records::{NodeDetails, NodeState, RecoveryStatus};
+use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus};
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
@@ -76,7 +76,6 @@ impl Sim {
                 voter: entry.voter,
                 uri: format!("http://10.0.0.{}:6335/", entry.address),
                 leaving: entry.leaving,
-                disk: entry.disk,
                 task: Some(task_of(*peer)),
                 details: NodeDetails {
                     ending: entry.ending,
@@ -88,6 +87,7 @@ impl Sim {
                     },
                     revision: Some(entry.revision.clone()),
                     created: Some(peer.0),
+                    resources: self.resources(*peer, entry),
                     protection: self.protection(*peer),
                     ..NodeDetails::default()
                 },
@@ -125,9 +125,6 @@ impl Sim {
                     .collect(),
                 survivors: self.survivors.clone(),
                 extra: self.extra.clone(),
-                small: (self.collections.iter().filter(|(_, entry)| entry.small))
-                    .map(|(name, entry)| (name.clone(), entry.shards.keys().copied().collect()))
-                    .collect(),
                 unlisted: self
                     .unlisted
                     .iter()
@@ -136,6 +133,25 @@ impl Sim {
                 ..ServiceView::default()
             },
         }
+    }
+
+    fn resources(&self, peer: PeerId, entry: &SimPeer) -> NodeResources {
+        let used = || match self.sabotage {
+            Sabotage::DisksEmpty => 0,
+            _ => self.collections.values().map(|it| it.stored(peer)).sum(),
+        };
+        NodeResources {
+            disk_size: entry.disk,
+            disk_free: entry.disk.map(|size| size.saturating_sub(used())),
+            busy: entry.busy,
+            ..NodeResources::default()
+        }
+    }
+
+    fn measured(&self, collection: &SimCollection, shard: ShardId, peer: PeerId) -> Option<u64> {
+        let mixed = (self.now.as_secs() / 7 + 1) * (peer.0 * 31 + u64::from(shard.0) * 17);
+        let percent = 100 + (mixed + collection.bytes / 1000) % (self.noise + 1);
+        (!collection.arrives(shard, peer)).then_some((collection.bytes * percent).div_ceil(100))
     }
 
     fn observed_liveness(&self, peer: PeerId) -> Liveness {
@@ -158,7 +174,8 @@ impl Sim {
                         Sabotage::AllActive => ReplicaState::Active,
                         _ => ReplicaState::parse(copy.state),
                     },
-                    bytes: collection.bytes,
+                    bytes: self.measured(collection, *id, *peer),
+                    memory: None,
                     inactive_for: match copy.is_active() {
                         true => Duration::ZERO,
                         false => self.now.saturating_sub(copy.since),

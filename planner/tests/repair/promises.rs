@@ -19,9 +19,9 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
     let actions = sim.last.iter().flat_map(|plan| &plan.actions);
     let actions: Vec<&RepairAction> = actions.map(|planned| &planned.action).collect();
     let shards = actions.iter().filter_map(|action| match action {
-        RepairAction::DropReplica { shard, .. } | RepairAction::Replicate { shard, .. } => {
-            Some((shard, None))
-        }
+        RepairAction::DropReplica { shard, .. }
+        | RepairAction::Replicate { shard, .. }
+        | RepairAction::MoveReplica { shard, .. } => Some((shard, None)),
         RepairAction::AbortTransfer { shard, from, to } => Some((shard, Some((from, to)))),
         _ => None,
     });
@@ -31,30 +31,29 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
     }
 }
 
-/// Checked when the controller starts a transfer. A move must be the only visible transfer. A replication must be the
-/// only transfer of its shard, and its peers must be idle or only in a limited number of small transfers.
+/// Checked when the controller starts a transfer: it must be the only transfer of its shard, and its peers must be idle
+/// or only in a limited number of small transfers. A busy peer must be idle for a move, unless the source is stopping.
 pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let readable = sim.collections.iter().filter(|(_, c)| c.readable);
-    let all = readable.flat_map(|(name, c)| c.transfers.iter().map(move |t| (name, c.small, t)));
+    let all =
+        readable.flat_map(|(name, c)| c.transfers.iter().map(move |t| (name, c.is_small(), t)));
     let all: Vec<_> = all.collect();
-    let RepairAction::Replicate { shard, from, to } = action else {
-        return match all.first() {
-            Some(other) => Err(format!("{action} conflicts with {other:?}").into()),
-            None => Ok(()),
-        };
-    };
+    let (shard, from, to) = action.transfer().unwrap();
+    let yields = matches!(action, RepairAction::MoveReplica { .. }) && !sim.peers[&from].ending;
     if let Some((_, _, other)) = (all.iter())
         .find(|(name, _, other)| **name == shard.collection && other.shard == shard.shard)
     {
         return Err(format!("{action} conflicts with {other:?}").into());
     }
-    for peer in [from, to] {
+    for peer in [&from, &to] {
         let meets = |t: &SimTransfer| t.from == *peer || t.to == *peer;
         let others: Vec<bool> = (all.iter().filter(|(_, _, t)| meets(t)))
             .map(|(_, small, _)| *small)
             .collect();
-        let small = sim.collections[&shard.collection].small && others.iter().all(|small| *small);
-        if !others.is_empty() && (!small || others.len() >= 16) {
+        let small =
+            sim.collections[&shard.collection].is_small() && others.iter().all(|small| *small);
+        if !others.is_empty() && (!small || others.len() >= 16 || (yields && sim.peers[peer].busy))
+        {
             return Err(format!(
                 "{action}: peer {peer} is in {} other transfers",
                 others.len()
@@ -63,6 +62,28 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
         }
     }
     Ok(())
+}
+
+/// Checked when the controller starts a transfer: 5 % of the target's disk remain once all visible transfers have ended.
+pub fn fits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
+    let (shard, _, to) = action.transfer().unwrap();
+    let Some(disk) = sim.peers[&to].disk else {
+        return Ok(());
+    };
+    let mut needed = 0;
+    for (name, entry) in &sim.collections {
+        let held = entry.shards.iter().filter(|(id, holders)| {
+            holders.contains_key(&to) || (*name == shard.collection && **id == shard.shard)
+        });
+        needed += match entry.readable {
+            true => held.count() as u64 * entry.bytes,
+            false => entry.stored(to),
+        };
+    }
+    match needed <= disk - disk / 20 {
+        true => Ok(()),
+        false => Err(format!("{action} fills {needed} of {disk} bytes").into()),
+    }
 }
 
 /// Checked when a task is admitted: the peers that hold data or are ready must keep a quorum even if all others,

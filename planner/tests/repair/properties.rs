@@ -7,11 +7,11 @@ use std::time::Duration;
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
-use planner::records::{GrantKind, NodeDetails, NodeState};
+use planner::records::{GrantKind, NodeDetails, NodeResources, NodeState};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Disk, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
 use planner::repair::extra_copies::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard;
@@ -24,18 +24,19 @@ use planner::repair::settings::ControllerSettings;
 use proptest::prelude::*;
 
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
+/// The unit of sizes. Up to 16 of them make a small shard.
+const UNIT: u64 = 4 << 20;
 
 fn settings() -> ControllerSettings {
     ControllerSettings {
         wanted_factor: Some(2),
-        balance_bytes: 10,
         surplus_delay: Duration::ZERO,
         ..ControllerSettings::default()
     }
 }
 
 /// Updates the view as if this action had succeeded and nothing else had happened.
-fn complete(view: &mut ClusterView, action: &RepairAction) {
+pub fn complete(view: &mut ClusterView, action: &RepairAction) {
     let mut copies = std::mem::take(&mut view.service.extra);
     extra_copies::begun(&mut copies, view, action);
     carry_out(view, action);
@@ -90,7 +91,6 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                         voter: true,
                         uri: String::new(),
                         leaving: false,
-                        disk: None,
                         task: Some(grant.task.clone()),
                         details: NodeDetails::default(),
                     };
@@ -154,18 +154,22 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let entry = collection(view, &shard.collection);
             let shard = entry.shards.get_mut(&shard.shard).unwrap();
             // A new replica has the size of its source, and is missing the same data.
-            let (bytes, lacks) = (
-                shard.replicas[from].bytes,
-                shard.replicas[from].missing_data,
-            );
-            let made = Replica {
-                missing_data: lacks,
-                ..copy(true, bytes, Duration::ZERO)
-            };
-            shard.replicas.insert(*to, made);
-            if matches!(action, RepairAction::MoveReplica { .. }) {
+            let made = shard.replicas[from].clone();
+            let bytes = made.bytes.unwrap_or(0);
+            let overwritten = shard.replicas.insert(*to, made);
+            let overwritten = overwritten.and_then(|it| it.bytes).unwrap_or(0);
+            let moved = matches!(action, RepairAction::MoveReplica { .. });
+            if moved {
                 shard.replicas.remove(from);
             }
+            let mut resize = |peer, freed, taken| {
+                let resources = &mut view.peers.get_mut(peer).unwrap().details.resources;
+                if let Some(free) = &mut resources.disk_free {
+                    *free = u64::checked_sub(*free + freed, taken).expect("room on the disk");
+                }
+            };
+            resize(to, overwritten, bytes);
+            resize(from, if moved { bytes } else { 0 }, 0);
         }
         RepairAction::RaiseFactor {
             collection: name,
@@ -190,22 +194,33 @@ fn copy(active: bool, bytes: Option<u64>, inactive_for: Duration) -> Replica {
     Replica {
         state: ReplicaState::parse(if active { "Active" } else { "Partial" }),
         bytes,
+        memory: None,
         inactive_for: if active { Duration::ZERO } else { inactive_for },
         missing_data: None,
     }
 }
 
-/// Plans and applies actions until none is left, and returns the number of plans.
+/// Plans and applies actions until none is left, and returns their number.
 fn run_to_rest(view: &mut ClusterView) -> usize {
     let (settings, memory) = (settings(), ControllerMemory::default());
-    for done in 0..2000 {
-        let plan = plan_repairs(&settings, &memory, view);
-        if plan.actions.is_empty() {
+    let mut done = 0;
+    while done < 2000 {
+        let mut actions = plan_repairs(&settings, &memory, view).actions;
+        if actions.is_empty() {
             return done;
         }
-        // Apply the actions in reverse, because concurrent actions may finish in any order.
-        for planned in plan.actions.iter().rev() {
-            assert_eq!(guard::may_act(&settings, view, &planned.action), Ok(()));
+        done += actions.len();
+        let mut started = view.clone();
+        for planned in &actions {
+            assert_eq!(guard::may_act(&settings, &started, &planned.action), Ok(()));
+            started.assume(&planned.action);
+        }
+        // Apply the actions in reverse, because concurrent actions may finish in any order. A move counts from its
+        // start, so for moves the order of the plan is the one that matters.
+        if !matches!(actions[0].action, RepairAction::MoveReplica { .. }) {
+            actions.reverse();
+        }
+        for planned in &actions {
             let before = measure(&settings, view);
             complete(view, &planned.action);
             let after = measure(&settings, view);
@@ -238,22 +253,28 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
     let voter = prop::bool::weighted(0.9);
     let leaving = prop::bool::weighted(0.1);
     let ending = prop::bool::weighted(0.1);
-    let disk = prop::option::weighted(
-        0.2,
-        (0..200_u64).prop_map(|free| Disk { free, reserve: 50 }),
-    );
+    let level = || prop::option::weighted(0.4, (0..200_u64).prop_map(|units| units * UNIT));
+    let resources = (level(), level(), prop::bool::weighted(0.1));
+    let resources = resources.prop_map(|(disk_free, memory_used, busy)| NodeResources {
+        disk_size: disk_free.map(|_| 200 * UNIT),
+        disk_free,
+        memory_limit: memory_used.map(|_| 200 * UNIT),
+        memory_used,
+        busy,
+        ..NodeResources::default()
+    });
     let runs = prop::sample::select(vec![None, Some("1.18.3"), Some("1.19.0"), Some("1.19.0")]);
-    (liveness, zone, voter, leaving, (ending, runs), disk).prop_map(
-        |(liveness, zone, voter, leaving, (ending, runs), disk)| Peer {
+    (liveness, zone, voter, leaving, (ending, runs), resources).prop_map(
+        |(liveness, zone, voter, leaving, (ending, runs), resources)| Peer {
             liveness,
             zone,
             voter,
             uri: String::new(),
             leaving,
-            disk,
             task: None,
             details: NodeDetails {
                 ending,
+                resources,
                 qdrant: runs.map(str::to_owned),
                 ..NodeDetails::default()
             },
@@ -263,7 +284,7 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
 
 fn shard() -> impl Strategy<Value = Shard> {
     let inactive_for = prop::sample::select(vec![Duration::ZERO, LONG]);
-    let bytes = prop::option::weighted(0.9, 1..50_u64);
+    let bytes = prop::option::weighted(0.9, (1..50_u64).prop_map(|units| units * UNIT));
     let lacks = prop::sample::select(vec![
         MissingData::Writes,
         MissingData::Points,
@@ -273,6 +294,7 @@ fn shard() -> impl Strategy<Value = Shard> {
     let any = (prop::bool::weighted(0.8), bytes, inactive_for, lacks);
     let copy = any.prop_map(|(active, bytes, inactive_for, lacks)| Replica {
         missing_data: lacks,
+        memory: bytes.map(|bytes| bytes * 7 % (50 * UNIT)),
         ..copy(active, bytes, inactive_for)
     });
     // Peers 1 to 8 may exist; 9 never does.
@@ -379,11 +401,37 @@ fn outsider(number: u32) -> (TaskId, WaitingTask) {
 
 fn healthy_peer() -> impl Strategy<Value = Peer> {
     peer(Just(Liveness::Alive)).prop_map(|mut peer| {
-        (peer.voter, peer.leaving, peer.disk) = (true, false, None);
+        (peer.voter, peer.leaving) = (true, false);
         peer.details.ending = false;
         peer.zone = peer.zone.or_else(|| Some("a".into()));
         peer
     })
+}
+
+/// Keeps only readable, idle collections whose shards all have healthy, measured replicas.
+fn keep_healthy(view: &mut ClusterView) {
+    let Observed::Known(all) = &mut view.collections else {
+        panic!("known");
+    };
+    all.retain(|_, collection| collection.known().is_some_and(|entry| !entry.resharding));
+    for entry in all.values_mut() {
+        let Observed::Known(entry) = entry else {
+            panic!("known");
+        };
+        entry.transfers.clear();
+        for shard in entry.shards.values_mut() {
+            shard
+                .replicas
+                .retain(|peer, _| view.peers.contains_key(peer));
+            for replica in shard.replicas.values_mut() {
+                *replica = Replica {
+                    memory: replica.memory,
+                    ..copy(true, replica.bytes.or(Some(UNIT)), LONG)
+                };
+            }
+        }
+        entry.shards.retain(|_, shard| !shard.replicas.is_empty());
+    }
 }
 
 fn cases() -> u32 {
@@ -441,19 +489,15 @@ proptest! {
     }
 
     #[test]
+    fn rebalancing_by_size_terminates_and_overfills_no_disk(mut view in view(healthy_peer())) {
+        keep_healthy(&mut view);
+        run_to_rest(&mut view);
+    }
+
+    #[test]
     fn replicas_end_up_spread_across_zones(mut view in view(healthy_peer())) {
-        // Keep only readable, idle collections whose shards all have healthy replicas.
-        let Observed::Known(all) = &mut view.collections else { panic!("known") };
-        all.retain(|_, collection| collection.known().is_some_and(|entry| !entry.resharding));
-        for entry in all.values_mut() {
-            let Observed::Known(entry) = entry else { panic!("known") };
-            entry.transfers.clear();
-            for shard in entry.shards.values_mut() {
-                shard.replicas.retain(|peer, _| view.peers.contains_key(peer));
-                shard.replicas.values_mut().for_each(|entry| *entry = copy(true, Some(7), LONG));
-            }
-            entry.shards.retain(|_, shard| !shard.replicas.is_empty());
-        }
+        keep_healthy(&mut view);
+        view.peers.values_mut().for_each(|peer| peer.details.resources = NodeResources::default());
         run_to_rest(&mut view);
         let zones: BTreeSet<_> = view.peers.values().map(|peer| &peer.zone).collect();
         for (name, entry) in view.known() {
@@ -467,7 +511,7 @@ proptest! {
     }
 }
 
-fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> ClusterView {
+pub fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> ClusterView {
     let peers = (0..peers).map(|index| {
         let peer = Peer {
             liveness: Liveness::Alive,
@@ -475,7 +519,6 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
             voter: true,
             uri: String::new(),
             leaving: false,
-            disk: None,
             task: None,
             details: Default::default(),
         };

@@ -17,12 +17,14 @@ use rand::{RngExt, SeedableRng};
 use crate::promises;
 use crate::script::resting;
 use crate::show;
-use crate::sim::{Sabotage, Sim, Task};
+use crate::sim::{GIB, MIB, Sabotage, Sim, Task};
 
 /// The number of iterations with fault injection.
 const FAULT_ITERATIONS: u32 = 60;
 /// The number of fault-free iterations within which the cluster must converge.
 const RECOVERY_ITERATIONS: u32 = 600;
+/// The number of iterations without a transfer after which the replicas count as settled.
+const QUIET_ITERATIONS: u32 = 30;
 
 #[test]
 fn seeded_schedules() {
@@ -43,6 +45,7 @@ fn injected_observation_bugs_are_detected() {
         Sabotage::UnreadOmitted,
         Sabotage::DeadForADay,
         Sabotage::AllActive,
+        Sabotage::DisksEmpty,
     ] {
         let found = run(100_000, sabotage).expect_err(&format!("{sabotage:?} was not detected"));
         let found = found.to_string();
@@ -110,6 +113,9 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     sim.recovers = rng.random_ratio(3, 4);
     sim.writes = rng.random_ratio(3, 4);
     let zones = rng.random_range(1..=4);
+    if rng.random_ratio(1, 6) {
+        (sim.disk, sim.noise) = (Some(disk_size(&mut rng)), 5);
+    }
     let size = rng.random_range(1..=9);
     sim.wanted_tasks = rng.random_ratio(2, 3).then_some(size);
     sim.wanted_revision = Some(sim.revision.clone());
@@ -131,6 +137,9 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
         step(&mut sim)?;
     }
     clear_faults(&mut sim, &mut rng, zones, size);
+    if sim.disk.is_some() {
+        settle_on_small_disks(&mut sim, &mut rng, zones, more)?;
+    }
     for _ in 0..RECOVERY_ITERATIONS {
         deploy(&mut sim, &mut rng, zones, more);
         step(&mut sim)?;
@@ -145,6 +154,35 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
         }
     }
     Err(failure_report(&sim, "the cluster did not converge"))
+}
+
+/// A disk that holds only a few large shards.
+fn disk_size(rng: &mut SmallRng) -> u64 {
+    rng.random_range(2..12) * GIB
+}
+
+/// Checks that transfers come to an end while disks are full and sizes are noisy. Then lifts the limits, after which
+/// nothing may stay blocked.
+fn settle_on_small_disks(
+    sim: &mut Sim,
+    rng: &mut SmallRng,
+    zones: u32,
+    more: usize,
+) -> anyhow::Result<()> {
+    let mut quiet = 0;
+    for _ in 0..RECOVERY_ITERATIONS {
+        deploy(sim, rng, zones, more);
+        step(sim)?;
+        let idle = sim.collections.values().all(|it| it.transfers.is_empty());
+        quiet = if idle { quiet + 1 } else { 0 };
+        if quiet == QUIET_ITERATIONS {
+            sim.log("the disks become unlimited");
+            sim.disk = None;
+            sim.peers.values_mut().for_each(|peer| peer.disk = None);
+            return Ok(());
+        }
+    }
+    Err(failure_report(sim, "replicas keep moving"))
 }
 
 /// Whether this peer holds a replica of a shard that is recorded as lost.
@@ -253,7 +291,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             let (shards, copies) = (rng.random_range(1..=4), rng.random_range(1..=3));
             sim.place(&name, shards, copies, rng.random_range(0..9));
             let target = sim.collections.get_mut(&name.as_str().into());
-            target.unwrap().small = rng.random_ratio(1, 2);
+            target.unwrap().bytes = *[MIB, MIB, GIB, 3 * GIB].choose(rng).unwrap();
             sim.log(format!("collection {name}: {shards} shards x {copies}"));
         }
         14 => {
@@ -280,6 +318,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
         }
         19 => {
             let target = sim.peers.get_mut(&peer).unwrap();
+            target.busy = rng.random_ratio(1, 2);
             match rng.random_range(0..3) {
                 0 => target.unclear = target.unclear.is_none().then(|| "garbled".to_owned()),
                 1 => target.heard_by = target.heard_by.is_none().then_some(PeerId(99)),
@@ -290,6 +329,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
                     } else {
                         "app:1"
                     };
+                    sim.disk = sim.disk.map(|_| disk_size(rng));
                     sim.revision = next.to_owned();
                     sim.wanted_revision = Some(next.to_owned());
                     sim.log(format!("{next} is rolled out"));

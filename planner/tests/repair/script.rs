@@ -7,14 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::repair::cluster_view::{Disk, Pause};
+use planner::repair::cluster_view::Pause;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::waiting::Waiting;
 use planner::repair::{RepairPlan, plan_repairs};
 
 use crate::promises;
 use crate::show;
-use crate::sim::{Sim, Task};
+use crate::sim::{GIB, MIB, Sim, Task};
 
 /// Returns the script's text with the resulting events after each command.
 pub fn run(script: &str) -> String {
@@ -137,11 +137,7 @@ fn peer(
             sim.set_task(peer, Task::Up);
         }
         (None, "stop") => member.ending = true,
-        (None, "disk") => {
-            let value = |name| number(options.get(name).context("free=? reserve=?")?);
-            let (free, reserve) = (value("free")?, value("reserve")?);
-            member.disk = Some(Disk { free, reserve });
-        }
+        (None, "disk") => member.disk = Some(number(options.get("gib").context("gib=?")?)? * GIB),
         (None, _) => bail!("unknown peer command"),
     }
     Ok(())
@@ -155,7 +151,7 @@ fn collection(sim: &mut Sim, name: &str, what: &str) -> anyhow::Result<()> {
     match what {
         "unreadable" => entry.readable = false,
         "readable" => entry.readable = true,
-        "small" => entry.small = true,
+        "small" => entry.bytes = MIB,
         "resharding" => entry.resharding = true,
         "settled" => entry.resharding = false,
         _ => bail!("unknown state"),
@@ -171,6 +167,7 @@ fn set(sim: &mut Sim, name: &str, value: &str) -> anyhow::Result<()> {
         "stall" => sim.settings.stall_timeout = duration(value)?,
         "transfer" => sim.transfer_time = duration(value)?,
         "factor" => sim.settings.wanted_factor = Some(number(value)? as u32),
+        "disk" => sim.disk = Some(number(value)? * GIB),
         "wanted" => sim.wanted_tasks = Some(number(value)? as usize),
         _ => bail!("unknown setting {name}"),
     }

@@ -9,7 +9,7 @@ use planner::names::{CollectionName, ShardId, ShardRef, Zone};
 use planner::obstacle::Obstacle;
 use planner::records::{ControllerOrders, GrantKind};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{Disk, Pause};
+use planner::repair::cluster_view::Pause;
 use planner::repair::extra_copies::{self, ExtraReplicas};
 use planner::repair::guard;
 use planner::repair::liveness_tracker::LivenessTracker;
@@ -18,6 +18,9 @@ use planner::repair::settings::ControllerSettings;
 use planner::repair::{RepairPlan, plan_repairs};
 
 use crate::promises;
+
+pub const MIB: u64 = 1 << 20;
+pub const GIB: u64 = 1 << 30;
 
 /// A deliberate bug in the controller's observations, to show that the invariants would catch it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +35,8 @@ pub enum Sabotage {
     DeadForADay,
     /// Every replica appears Active.
     AllActive,
+    /// Every disk appears empty.
+    DisksEmpty,
 }
 
 /// The true state of a task.
@@ -67,7 +72,10 @@ pub struct SimPeer {
     pub address: u64,
     pub heartbeat: u64,
     pub silent_since: Duration,
-    pub disk: Option<Disk>,
+    /// The size of the disk, if the task reports it.
+    pub disk: Option<u64>,
+    /// The task reports that its clients are affected by its load.
+    pub busy: bool,
     /// Probes of this peer fail with this local error.
     pub unclear: Option<String>,
     pub heard_by: Option<PeerId>,
@@ -83,9 +91,8 @@ pub struct SimCopy {
 #[derive(Clone, Debug)]
 pub struct SimCollection {
     pub factor: u32,
-    pub bytes: Option<u64>,
-    /// The collection's shards are known to be small.
-    pub small: bool,
+    /// The size of each shard.
+    pub bytes: u64,
     pub readable: bool,
     pub resharding: bool,
     pub shards: BTreeMap<ShardId, BTreeMap<PeerId, SimCopy>>,
@@ -121,6 +128,10 @@ pub struct Sim {
     pub orders: ControllerOrders,
     /// The revision of newly started tasks.
     pub revision: String,
+    /// The disk size of newly started tasks.
+    pub disk: Option<u64>,
+    /// Replicas are measured as up to this many percent larger than they are, differently in every iteration.
+    pub noise: u64,
     pub wanted_revision: Option<String>,
     /// Tasks request ECS task protection.
     pub protects: bool,
@@ -170,6 +181,8 @@ impl Sim {
             complete: false,
             orders: ControllerOrders::default(),
             revision: "app:1".to_owned(),
+            disk: None,
+            noise: 0,
             wanted_revision: None,
             protects: false,
             protected: BTreeSet::new(),
@@ -217,7 +230,8 @@ impl Sim {
                 address: address.unwrap_or(peer.0),
                 heartbeat: 0,
                 silent_since: self.now,
-                disk: None,
+                disk: self.disk,
+                busy: false,
                 unclear: None,
                 heard_by: None,
             },
@@ -324,8 +338,7 @@ impl Sim {
             name.into(),
             SimCollection {
                 factor,
-                bytes: Some(1000),
-                small: false,
+                bytes: GIB,
                 readable: true,
                 resharding: false,
                 shards: numbered.collect(),
@@ -434,7 +447,8 @@ impl Sim {
             return Err("Waiting for consensus operation commit failed".into());
         }
         if action.transfer().is_some()
-            && let Err(why) = promises::within_limits(self, action)
+            && let Err(why) =
+                promises::within_limits(self, action).and(promises::fits(self, action))
         {
             self.broken.get_or_insert(why.into());
         }
@@ -473,5 +487,24 @@ impl SimCopy {
 
     pub fn is_active(&self) -> bool {
         self.state == "Active"
+    }
+}
+
+impl SimCollection {
+    pub fn is_small(&self) -> bool {
+        self.bytes <= 64 * MIB
+    }
+
+    /// Whether a transfer is writing this shard to the peer.
+    pub fn arrives(&self, shard: ShardId, peer: PeerId) -> bool {
+        let mut transfers = self.transfers.iter();
+        transfers.any(|it| it.shard == shard && it.to == peer)
+    }
+
+    /// The bytes on the peer's disk. A replica that is being transferred is half there.
+    pub fn stored(&self, peer: PeerId) -> u64 {
+        let held = self.shards.iter().filter(|(_, it)| it.contains_key(&peer));
+        held.map(|(id, _)| self.bytes >> u8::from(self.arrives(*id, peer)))
+            .sum()
     }
 }

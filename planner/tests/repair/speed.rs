@@ -7,7 +7,7 @@ use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{RepairPlan, plan_repairs};
 
-use super::large::{at_rest, kill, large, starve, unbalance};
+use super::large::{at_rest, kill, large, scaled_out, starve, unbalance};
 
 fn timed(what: &str, view: &ClusterView) -> RepairPlan {
     let (settings, memory) = (ControllerSettings::default(), ControllerMemory::default());
@@ -54,4 +54,22 @@ fn a_plan_for_a_thousand_nodes() {
     starve(&mut view);
     let plan = timed("every shard under-replicated, all disks full", &view);
     assert_eq!(plan.actions, []);
+}
+
+#[test]
+fn plans_with_many_moves_fill_every_slot_in_time() {
+    for collections in [1000, 4000] {
+        let mut view = scaled_out(collections);
+        let mut moves = 0;
+        loop {
+            let plan = timed(&format!("{collections} collections, {moves} moves"), &view);
+            if plan.actions.is_empty() {
+                break;
+            }
+            moves += plan.actions.len();
+            plan.actions.iter().for_each(|it| view.assume(&it.action));
+        }
+        // Fifteen sources and fifteen targets take part in up to 16 transfers each.
+        assert!((200..=240).contains(&moves), "{moves}");
+    }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Shard};
-use planner::repair::guard::Refusal;
+use planner::repair::cluster_view::{ClusterView, Shard, Transfer};
+use planner::repair::guard::{Refusal, may_act};
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
@@ -15,15 +15,26 @@ use planner::repair::settings::ControllerSettings;
 use super::guards::{
     FOUR, ONE, THREE, TWO, collection, copy, good, live, may, shard, transfer, under_way,
 };
+use super::sim::{GIB, MIB};
 
 fn replicate(id: u32, from: PeerId, to: PeerId) -> RepairAction {
     let shard = shard(id);
     RepairAction::Replicate { shard, from, to }
 }
 
+/// Makes exactly these shards small. Those that the view lacks are added without being under-replicated.
 fn small(view: &mut ClusterView, shards: &[u32]) {
-    let shards = shards.iter().copied().map(ShardId).collect();
-    view.service.small = [("c".into(), shards)].into();
+    let all = &mut collection(view).shards;
+    for id in shards {
+        all.entry(ShardId(*id)).or_insert_with(|| Shard {
+            key: None,
+            replicas: [ONE, TWO, FOUR].map(|peer| (peer, copy(true))).into(),
+        });
+    }
+    for (id, shard) in all {
+        let bytes = if shards.contains(&id.0) { MIB } else { GIB };
+        (shard.replicas.values_mut()).for_each(|replica| replica.bytes = Some(bytes));
+    }
 }
 
 /// A view with `count` transfers of other shards running between these two peers.
@@ -82,10 +93,50 @@ fn a_shard_has_one_transfer_at_a_time_including_planned_ones() {
         Err(under_way(0, ONE, FOUR))
     );
     assert_eq!(may(&view, replicate(1, ONE, FOUR)), Ok(()));
-    // A move waits until no other transfer is running.
-    let (shard, from, to) = (shard(1), ONE, FOUR);
-    let shift = RepairAction::MoveReplica { shard, from, to };
-    assert_eq!(may(&view, shift), Err(under_way(0, ONE, FOUR)));
+}
+
+fn shift(id: u32, from: PeerId, to: PeerId) -> RepairAction {
+    let shard = shard(id);
+    RepairAction::MoveReplica { shard, from, to }
+}
+
+#[test]
+fn moves_run_concurrently_but_give_way_to_the_clients_of_a_busy_peer() {
+    let mut view = busy(1, TWO, FOUR);
+    small(&mut view, &[0, 10]);
+    assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
+    view.peers.get_mut(&FOUR).unwrap().details.resources.busy = true;
+    assert_eq!(
+        may(&view, shift(0, ONE, FOUR)),
+        Err(under_way(10, TWO, FOUR))
+    );
+    assert_eq!(may(&view, replicate(0, ONE, FOUR)), Ok(()));
+    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
+    // A peer that is always busy still makes progress.
+    view.peers.get_mut(&ONE).unwrap().details.ending = false;
+    collection(&mut view).transfers.clear();
+    assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
+}
+
+#[test]
+fn qdrants_transfer_limits_apply_if_the_user_sets_them() {
+    let allowed = |running, incoming_transfers, outgoing_transfers| {
+        let mut view = busy(running, ONE, FOUR);
+        small(&mut view, &[0, 10, 11]);
+        let settings = ControllerSettings {
+            incoming_transfers,
+            outgoing_transfers,
+            ..ControllerSettings::default()
+        };
+        may_act(&settings, &view, &replicate(0, ONE, FOUR)).is_ok()
+    };
+    assert!(allowed(2, None, None));
+    assert!(allowed(2, Some(3), Some(3)));
+    assert!(!allowed(2, Some(2), None));
+    assert!(!allowed(2, None, Some(2)));
+    assert!(allowed(0, Some(0), Some(0)));
+    assert!(!allowed(1, Some(0), None));
 }
 
 const SIX: PeerId = PeerId(6);
@@ -150,4 +201,20 @@ fn a_last_replica_goes_to_any_free_target_and_is_not_overtaken() {
     assert_eq!(begun(&view, Duration::ZERO), [replicate(1, TWO, THREE)]);
     let wait = ControllerSettings::default().replacement_wait;
     assert_eq!(begun(&view, wait), [replicate(1, ONE, THREE)]);
+}
+
+#[test]
+fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
+    // Shards 0 and 1 have two replicas in zone b. Shard 2 is large and under-replicated.
+    let crowded: &[PeerId] = &[ONE, TWO, SIX];
+    let mut view = short(&[(0, crowded), (1, crowded), (2, &[ONE, TWO])]);
+    small(&mut view, &[0, 1, 10]);
+    let running = Transfer {
+        sync: false,
+        ..transfer(10, TWO, THREE, Duration::ZERO)
+    };
+    collection(&mut view).transfers.push(running);
+    assert_eq!(begun(&view, Duration::ZERO), []);
+    collection(&mut view).shards.remove(&ShardId(2));
+    assert_eq!(begun(&view, Duration::ZERO).len(), 2);
 }

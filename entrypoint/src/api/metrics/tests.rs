@@ -58,6 +58,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     let replica = |state: &str| Replica {
         state: ReplicaState::parse(state),
         bytes: None,
+        memory: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     };

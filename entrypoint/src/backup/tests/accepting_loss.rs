@@ -100,7 +100,6 @@ pub(crate) fn leader() -> LeaderContext {
             voter: true,
             uri: String::new(),
             leaving: false,
-            disk: None,
             task: None,
             details: Default::default(),
         },

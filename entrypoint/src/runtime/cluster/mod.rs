@@ -30,6 +30,5 @@ pub(crate) fn local_peer(
         voter: true,
         uri: uri.to_owned(),
         leaving: false,
-        disk: None,
     }
 }

@@ -14,11 +14,12 @@ use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
 use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
-use crate::repair::placement::has_room_for;
+use crate::repair::room::{Reserve, Room, Size};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
-use crate::repair::transfer_limits::may_transfer;
+use crate::repair::transfer_limits::Priority;
 use crate::repair::transfer_method::is_snapshot_to_older_version;
+use crate::repair::workload::Workload;
 
 /// A transfer may only be aborted if it cannot finish or is no longer useful.
 pub(super) fn may_abort(
@@ -205,12 +206,18 @@ fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Ref
 pub(super) fn may_replicate(
     settings: &ControllerSettings,
     view: &ClusterView,
+    workload: &Workload,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
     let replica_set = transferable(view, shard, from, to)?;
-    may_transfer(view, shard, from, to)?;
+    (workload.traffic).admits(settings, view, (shard, from, to), Priority::Urgent)?;
+    let reserve = match replica_set.replicas.contains_key(&to) {
+        true => Reserve::Minimal,
+        false => Reserve::for_repair(&ShardHealth::of(view, replica_set)),
+    };
+    fits(workload, replica_set, to, reserve)?;
     if let Some(replica) = replica_set.replicas.get(&to) {
         // The transfer overwrites the existing replica.
         if replica.is_active() {
@@ -263,49 +270,74 @@ fn may_rebuild(
     }
 }
 
-/// A replica may move off a peer that is draining or shutting down. Any other move requires that all replicas of the
-/// shard are healthy, that their spread across zones does not get worse, and that no backup is running.
+/// A replica may move off a peer that is draining or shutting down. Any other move is optional.
 pub(super) fn may_move(
+    settings: &ControllerSettings,
     view: &ClusterView,
+    workload: &Workload,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    // A move is not urgent, so wait until every collection, and hence every running transfer, is known.
-    if let Some((name, why)) = view.unknown() {
+    // Wait until every collection, and hence every running transfer, is known.
+    if let Some((name, why)) = workload.unread.then(|| view.unknown()).flatten() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    no_transfer_anywhere(view)?;
     let replica_set = transferable(view, shard, from, to)?;
+    let priority = Priority::of_move(view, from);
+    (workload.traffic).admits(settings, view, (shard, from, to), priority)?;
     if replica_set.replicas.contains_key(&to) {
         return Err(Refusal::Target(to));
     }
     // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::is_stopping) {
-        return Ok(());
+        return fits(workload, replica_set, to, Reserve::Minimal);
     }
     if !safe(view, from, to, replica_set) {
         return Err(Refusal::Unprotected);
     }
     if view.peers.get(&from).is_some_and(|peer| peer.leaving) {
-        return Ok(());
+        return fits(workload, replica_set, to, Reserve::Normal);
     }
+    may_move_optionally(view, workload, (shard, replica_set), from, to)
+}
+
+/// An optional move requires that all replicas of the shard are healthy, that their spread across zones does not get
+/// worse, that no backup is running, and that the shard's size is known if the target's disk is.
+fn may_move_optionally(
+    view: &ClusterView,
+    workload: &Workload,
+    (shard, replica_set): (&ShardRef, &Shard),
+    from: PeerId,
+    to: PeerId,
+) -> Result<(), Refusal> {
     no_backup(view)?;
     if !ShardHealth::of(view, replica_set).is_complete() {
         return Err(Refusal::NotWhole(shard.clone()));
     }
+    if Size::of(replica_set).is_none() && workload.rooms.get(to).is_some_and(Room::is_measured) {
+        return Err(Refusal::SizeUnknown(shard.clone()));
+    }
     let zone = |peer| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
     if zone(from) == zone(to) {
-        return Ok(());
+        return fits(workload, replica_set, to, Reserve::Ample);
     }
     if zone(from).is_none() || zone(to).is_none() {
         return Err(Refusal::Crowds(None));
     }
     let crowd = crowd(view, replica_set, None);
     let of = |peer| crowd.get(&zone(peer)).copied().unwrap_or(0);
-    match of(from) > of(to) {
-        true => Ok(()),
-        false => Err(Refusal::Crowds(zone(to).cloned())),
+    match of(from).saturating_sub(of(to)) {
+        0 => Err(Refusal::Crowds(zone(to).cloned())),
+        1 => fits(workload, replica_set, to, Reserve::Ample),
+        _ => fits(workload, replica_set, to, Reserve::Normal),
+    }
+}
+
+fn fits(workload: &Workload, shard: &Shard, to: PeerId, reserve: Reserve) -> Result<(), Refusal> {
+    match workload.rooms.shortfall(shard, to, reserve) {
+        Some(_) => Err(Refusal::NoRoom(to)),
+        None => Ok(()),
     }
 }
 
@@ -326,7 +358,7 @@ pub(super) fn may_raise_factor(
     }
 }
 
-/// The preconditions of every transfer: a healthy source replica, and an eligible target with enough disk space.
+/// The preconditions of every transfer: a healthy source replica, and an eligible target.
 fn transferable<'a>(
     view: &'a ClusterView,
     shard: &ShardRef,
@@ -345,11 +377,7 @@ fn transferable<'a>(
     if !is_eligible(view, to) || from == to {
         return Err(Refusal::Target(to));
     }
-    let disk = view.peers.get(&to).and_then(|peer| peer.disk);
-    match has_room_for(disk, replica_set) {
-        true => Ok(replica_set),
-        false => Err(Refusal::NoRoom(to)),
-    }
+    Ok(replica_set)
 }
 
 /// A backup omits a shard whose source replica is removed at any time before the backup ends.

@@ -1,5 +1,5 @@
 //! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the drain
-//! must have a reason, and the replicas must move to tasks that are equally well protected from being stopped.
+//! must have a reason, and the replicas must fit on tasks that are equally well protected from being stopped.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -8,14 +8,20 @@ use crate::repair::action::Purpose;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::transfer_refusal;
+use crate::repair::guard::fit::replicas_fit;
 use crate::repair::guard::orders::readable;
 use crate::repair::guard::peers::{has_no_replicas, shards_on};
 use crate::repair::liveness::Liveness;
-use crate::repair::placement::has_room_for;
+use crate::repair::placement::closest_fit;
+use crate::repair::room::{Reserve, Rooms};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
+use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
-pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
+pub(super) fn may_drain(
+    view: &ClusterView,
+    rooms: &Rooms,
+    leaving: &DrainOrder,
+) -> Result<(), Refusal> {
     readable(view)?;
     if let Some(other) = &view.service.orders.leaving {
         return Err(Refusal::OtherLeaves(other.task.clone()));
@@ -58,38 +64,18 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
             let health = ShardHealth::of(view, shard);
             let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
             let healthy = health.healthy.iter().filter(staying).count();
-            if healthy < desired_replicas(collection.factor, eligible) {
+            // A shard that fits nowhere must not block the drain of a task that does not hold it: that task may be the
+            // one that is too small, and a rollback has to replace it.
+            let waits_for_room = || {
+                !shard.replicas.contains_key(&peer)
+                    && closest_fit(rooms, shard, Reserve::for_repair(&health), |_| true).is_some()
+            };
+            if healthy < desired_replicas(collection.factor, eligible) && !waits_for_room() {
                 return Err(Refusal::NotWhole(short));
-            }
-            let kept =
-                min_remaining_replicas(collection.factor, view).min(eligible.saturating_sub(1));
-            if shard.replicas.contains_key(&peer) && healthy <= kept {
-                target(view, peer, shard)?;
             }
         }
     }
-    Ok(())
-}
-
-/// Checks that some peer can take this replica: one that has the disk space and is protected well enough from being
-/// stopped by ECS.
-fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal> {
-    let mut roomy = view
-        .peers
-        .iter()
-        .filter(|(id, p)| {
-            **id != from
-                && p.is_eligible()
-                && !shard.replicas.contains_key(id)
-                && has_room_for(p.disk, shard)
-        })
-        .peekable();
-    let safe = |to: PeerId| safe(view, from, to, shard);
-    match (roomy.peek().is_some(), roomy.any(|(id, _)| safe(*id))) {
-        (_, true) => Ok(()),
-        (true, false) => Err(Refusal::Unprotected),
-        (false, false) => Err(Refusal::NoRoom(from)),
-    }
+    replicas_fit(view, rooms, peer)
 }
 
 /// Whether the target of a move is protected well enough from being stopped by ECS: it has task protection, or the
@@ -105,8 +91,8 @@ pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) 
     let is_eligible = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
     let others = active.map(|(peer, _)| peer).filter(is_eligible);
     let mut others = others.filter(|peer| **peer != from).peekable();
-    let alone = view.limit() == Some(1);
-    !held(&from) || held(&to) || alone || (others.peek().is_some() && others.all(held))
+    let alone = || view.limit() == Some(1);
+    !held(&from) || held(&to) || (others.peek().is_some() && others.all(held)) || alone()
 }
 
 /// Checks that the reason for the drain still applies. No task is drained while the revisions are unknown.

@@ -5,6 +5,7 @@
 mod checks;
 mod copies;
 mod drain;
+mod fit;
 mod orders;
 mod peers;
 mod refusal;
@@ -23,6 +24,7 @@ use crate::observed::Observed;
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::settings::ControllerSettings;
+use crate::repair::workload::Workload;
 
 /// Checks that this action is safe in the current cluster state.
 ///
@@ -38,7 +40,7 @@ pub fn may_act(
     if action.is_final() && view.age > settings.fresh {
         return Err(Refusal::Stale(view.age));
     }
-    may_act_without_gate(settings, view, action)
+    may_act_without_gate(settings, view, &Workload::of(view), action)
 }
 
 /// Checks that changes are allowed at all: the controller is not paused and Raft is committing.
@@ -63,6 +65,7 @@ pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
 pub(crate) fn may_act_without_gate(
     settings: &ControllerSettings,
     view: &ClusterView,
+    workload: &Workload,
     action: &RepairAction,
 ) -> Result<(), Refusal> {
     match action {
@@ -74,15 +77,17 @@ pub(crate) fn may_act_without_gate(
         }
         RepairAction::DropReplica { shard, peer } => copies::may_drop(settings, view, shard, *peer),
         RepairAction::Replicate { shard, from, to } => {
-            copies::may_replicate(settings, view, shard, *from, *to)
+            copies::may_replicate(settings, view, workload, shard, *from, *to)
         }
-        RepairAction::MoveReplica { shard, from, to } => copies::may_move(view, shard, *from, *to),
+        RepairAction::MoveReplica { shard, from, to } => {
+            copies::may_move(settings, view, workload, shard, *from, *to)
+        }
         RepairAction::RaiseFactor { collection, factor } => {
             copies::may_raise_factor(view, collection, *factor)
         }
-        RepairAction::Grant(grant) => orders::may_grant(view, grant),
+        RepairAction::Grant(grant) => orders::may_grant(view, &workload.rooms, grant),
         RepairAction::Withdraw(grant) => orders::may_withdraw(view, grant),
-        RepairAction::Drain(leaving) => drain::may_drain(view, leaving),
+        RepairAction::Drain(leaving) => drain::may_drain(view, &workload.rooms, leaving),
         RepairAction::LetEcsStop(leaving) => drain::may_let_ecs_stop(view, leaving),
         RepairAction::CallBack(leaving) => drain::may_call_back(view, leaving),
         RepairAction::EndDrain(leaving) => drain::may_end_drain(view, leaving),

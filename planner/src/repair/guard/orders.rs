@@ -9,17 +9,19 @@ use crate::records::{Grant, GrantKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::has_replacement_on;
+use crate::repair::guard::fit::{is_replaced_by_smaller, replicas_fit};
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
+use crate::repair::room::Rooms;
 
-pub(super) fn may_grant(view: &ClusterView, grant: &Grant) -> Result<(), Refusal> {
+pub(super) fn may_grant(view: &ClusterView, rooms: &Rooms, grant: &Grant) -> Result<(), Refusal> {
     readable(view)?;
     if let Some(out) = &view.service.orders.grant {
         return Err(Refusal::GrantOut(out.clone()));
     }
     match grant.kind {
         GrantKind::Join => may_join(view, &grant.task),
-        GrantKind::Serve => may_become_ready(view, &grant.task),
+        GrantKind::Serve => may_become_ready(view, rooms, &grant.task),
         GrantKind::Quarantine => may_quarantine(view, &grant.task),
     }
 }
@@ -109,7 +111,7 @@ pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
 
 /// At most one task above the desired count may be ready. That extra task makes ECS stop another one, and ECS must
 /// not pick the new task itself.
-fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
+fn may_become_ready(view: &ClusterView, rooms: &Rooms, task: &TaskId) -> Result<(), Refusal> {
     let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
     let found = view.peer_of(task).map(|(_, peer)| peer);
     let Some(peer) = found.filter(|peer| waits(peer)) else {
@@ -124,8 +126,22 @@ fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
         Some(wanted) if ready == wanted && stopped_first(view, peer) => {
             Err(Refusal::StoppedFirst(task.clone()))
         }
+        Some(wanted) if ready == wanted => unprotected_replicas_fit(view, rooms),
         _ => Ok(()),
     }
+}
+
+/// ECS stops any unprotected outdated task for a new ready one, whether or not it was drained. In a rolling update to
+/// smaller tasks, the replicas of each such task must therefore fit before the new task becomes ready.
+fn unprotected_replicas_fit(view: &ClusterView, rooms: &Rooms) -> Result<(), Refusal> {
+    let peers = view.peers.iter();
+    let mut exposed = peers.filter(|(id, peer)| {
+        view.alive(**id) && !peer.is_protected() && is_replaced_by_smaller(view, **id)
+    });
+    exposed.try_for_each(|(id, _)| match replicas_fit(view, rooms, *id) {
+        Err(why @ Refusal::DoesNotFit(..)) => Err(why),
+        _ => Ok(()),
+    })
 }
 
 /// In a single-task service, returns the other peer that still holds replicas, with its replica count. ECS stops that

@@ -7,6 +7,7 @@ use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Grant;
 use crate::repair::liveness::UnsureReason;
+use crate::repair::shortage::Shortage;
 
 /// Why an action is not allowed now. This is not an error: the next iteration checks again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +87,12 @@ pub enum Refusal {
     Outdone(PeerId),
     /// The target is not a live voter, is leaving the cluster, or already holds the shard.
     Target(PeerId),
-    /// The target's free disk space would fall below its reserve.
+    /// The target's free disk space or memory would fall below its reserve.
     NoRoom(PeerId),
+    /// The replicas of this peer do not fit on the peers that remain.
+    DoesNotFit(PeerId, Shortage),
+    /// An optional move cannot be checked against the target's disk, because the shard is not measured.
+    SizeUnknown(ShardRef),
     /// The shard has missing or unhealthy replicas, which must be repaired first.
     NotWhole(ShardRef),
     /// The move would worsen the spread across zones; `None` if a zone is unknown.
@@ -206,7 +211,11 @@ impl fmt::Display for Refusal {
                 )
             }
             Self::Target(peer) => write!(f, "peer {peer} is not an eligible target"),
-            Self::NoRoom(peer) => write!(f, "not enough free disk space on peer {peer}"),
+            Self::NoRoom(peer) => write!(f, "not enough free disk space or memory on peer {peer}"),
+            Self::DoesNotFit(peer, shortage) => {
+                write!(f, "the replicas of peer {peer} do not fit: {shortage}")
+            }
+            Self::SizeUnknown(shard) => write!(f, "the size of shard {shard} is unknown"),
             Self::NotWhole(shard) => write!(f, "shard {shard} has missing or unhealthy replicas"),
             Self::Crowds(Some(zone)) => {
                 write!(f, "zone {zone} already has enough replicas of the shard")

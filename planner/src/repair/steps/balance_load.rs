@@ -1,8 +1,11 @@
 //! Step: balance the load between peers, as far as the zones allow.
 //!
 //! Three rules apply in order, each only if the earlier ones have nothing to do: replicas per collection (its queries
-//! go to every peer that holds it), total replicas, and bytes. Every move decreases the sum of squares for its own
-//! rule without increasing that of an earlier rule, so rebalancing terminates.
+//! go to every peer that holds it), disk and memory, and total replicas. Sizes take precedence over counts: a count rule
+//! never overloads a peer, while the size rule may make the counts uneven. That is how a large replica is swapped for a
+//! small one: the size rule moves the large one, and a count rule can only move a small one back.
+//!
+//! Every move decreases [`crate::repair::measure`], so rebalancing terminates.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,206 +13,269 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::cluster_view::{Collection, Replica, Shard};
+use crate::repair::cluster_view::{Collection, Shard};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
-use crate::repair::placement::has_room_for;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::room::{Reserve, Size};
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
+use crate::repair::size_balance::SizeBalance;
+use crate::repair::transfer_limits::Priority;
 use crate::repair::waiting::Waiting;
 
-/// Plans one rebalancing move. Does nothing while any collection is unreadable, because the counts would be wrong.
+/// Plans as many rebalancing moves as can run together. Does nothing while any collection is unreadable, because the
+/// counts would be wrong.
 pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
-    if builder.view.unknown().is_some() || builder.drain_pending() {
+    let view = builder.view;
+    if builder.workload.unread || builder.drain_pending() || builder.queued {
         return false;
     }
-    let rules = [Rule::Collection, Rule::Count, Rule::Bytes];
-    rules.into_iter().any(|rule| even_by(builder, rule))
+    let mut balancer = Balancer {
+        sizes: SizeBalance::all(view),
+        builder,
+        allowed: None,
+    };
+    let all: Vec<_> = view.known().filter(|(_, c)| !c.resharding).collect();
+    for entry in &all {
+        let spread = balancer.builder.facts.spread.get(entry.0);
+        if spread.and_then(|spread| spread.values().max()) > Some(&1) {
+            balancer.even(Rule::Collection(entry.0), &[*entry]);
+        }
+    }
+    let by_size = (0..balancer.sizes.len()).map(Rule::Size);
+    for rule in by_size.chain([Rule::Count]) {
+        if balancer.builder.chosen.is_empty() && !balancer.builder.queued {
+            balancer.even(rule, &all);
+        }
+    }
+    !builder.chosen.is_empty()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rule {
-    Collection,
+enum Rule<'a> {
+    Collection(&'a CollectionName),
+    /// Holds an index into [`Balancer::sizes`].
+    Size(usize),
     Count,
-    Bytes,
 }
 
-/// A candidate move and how much it improves the balance.
-struct Offer<'a> {
-    gain: u64,
+/// A replica, and a zone to which it may move.
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
     collection: &'a CollectionName,
-    shard: ShardId,
+    id: ShardId,
+    shard: &'a Shard,
+    size: Size,
     from: PeerId,
-    to: PeerId,
+    zone: Option<&'a Zone>,
+}
+
+/// The best target for a candidate, and how much the move improves the balance.
+struct Target {
+    peer: PeerId,
+    gain: u64,
     purpose: Purpose,
 }
 
 /// The eligible peers of each zone, least loaded first.
 type Order<'a> = BTreeMap<Option<&'a Zone>, Vec<PeerLoad<'a>>>;
 
-fn even_by(builder: &mut PlanBuilder<'_>, rule: Rule) -> bool {
-    if rule == Rule::Bytes && !builder.facts.sized {
-        return false;
-    }
-    let mut offers = Vec::new();
-    let overall = order(&builder.facts, rule, None);
-    for (name, collection) in builder.view.known().filter(|(_, c)| !c.resharding) {
-        if rule != Rule::Collection {
-            offers_of(builder, rule, name, collection, &overall, &mut offers);
-            continue;
-        }
-        let spread = builder.facts.spread.get(name);
-        if spread.and_then(|spread| spread.values().max()) > Some(&1) {
-            let order = order(&builder.facts, rule, Some(name));
-            offers_of(builder, rule, name, collection, &order, &mut offers);
-        }
-        // Each collection is balanced independently, so the first unbalanced one is enough.
-        if !offers.is_empty() {
-            break;
-        }
-    }
-    if offers.is_empty() || !builder.no_transfer_running() || !builder.no_backup_running() {
-        return false;
-    }
-    if let Some(left) = builder.replacement_due() {
-        // Rebalancing now would move the same replicas a second time once the replacement task joins.
-        builder.wait(Waiting::BalanceLater { left });
-        return false;
-    }
-    // Largest gain first. The sort is stable, so ties are broken by name and id.
-    offers.sort_by_key(|offer| Reverse(offer.gain));
-    offers.into_iter().any(|offer| {
-        let action = RepairAction::MoveReplica {
-            shard: ShardRef {
-                collection: offer.collection.clone(),
-                shard: offer.shard,
-            },
-            from: offer.from,
-            to: offer.to,
-        };
-        builder.offer(action, offer.purpose)
-    })
+struct Balancer<'b, 'a> {
+    builder: &'b mut PlanBuilder<'a>,
+    sizes: Vec<SizeBalance>,
+    /// Whether moves may start now; `None` until one is needed.
+    allowed: Option<bool>,
 }
 
-fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName>) -> Order<'a> {
-    let mut order = Order::new();
-    for candidate in facts.eligible.values() {
-        order.entry(candidate.zone).or_default().push(*candidate);
-    }
-    for eligible in order.values_mut() {
-        eligible.sort_by_cached_key(|candidate| {
-            let in_collection = name.map_or(0, |name| facts.of_collection(name, candidate.peer));
-            let (replicas, bytes) = (u64::from(candidate.replicas), candidate.bytes);
-            let load = match rule {
-                Rule::Collection | Rule::Count => (replicas, bytes),
-                Rule::Bytes => (bytes, replicas),
-            };
-            (in_collection, load, candidate.peer)
-        });
-    }
-    order
-}
-
-/// For each replica of the collection, collects the best move into each permitted zone.
-fn offers_of<'a>(
-    builder: &PlanBuilder<'a>,
-    rule: Rule,
-    name: &'a CollectionName,
-    collection: &'a Collection,
-    order: &Order<'_>,
-    offers: &mut Vec<Offer<'a>>,
-) {
-    let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
-    for (id, shard) in &collection.shards {
-        let health = ShardHealth::of(builder.view, shard);
-        if !health.is_complete() || health.healthy.len() < wanted {
-            continue;
+impl<'a> Balancer<'_, 'a> {
+    /// Plans the moves of one rule, largest gain first.
+    fn even(&mut self, rule: Rule<'_>, collections: &[(&'a CollectionName, &'a Collection)]) {
+        if self.allowed == Some(false) || !self.builder.has_room() {
+            return;
         }
-        let crowd = crowd(builder.view, shard, None);
-        let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
-        for (peer, replica) in &shard.replicas {
-            let Some(from) = builder.facts.eligible.get(peer) else {
+        let mut order = self.order(rule);
+        let mut candidates = Vec::new();
+        for &(name, collection) in collections {
+            self.collect(rule, name, collection, &order, &mut candidates);
+        }
+        // The sort is stable, so ties are broken by name and id.
+        candidates.sort_by_key(|(gain, _)| Reverse(*gain));
+        let mean = mean_replicas(&self.builder.facts);
+        for (_, candidate) in candidates {
+            if !self.builder.has_room() || !self.may_start() {
+                return;
+            }
+            // Earlier moves of this plan have changed the loads.
+            let Some(target) = self.target(rule, &candidate, &order) else {
                 continue;
             };
-            for (zone, eligible) in order {
-                let known = zone.is_some() && from.zone.is_some();
-                if *zone != from.zone && !(known && of(&from.zone) > of(zone)) {
-                    continue;
-                }
-                if let Some((to, gain, purpose)) =
-                    target(builder, rule, name, shard, replica, from, eligible)
-                {
-                    offers.push(Offer {
-                        gain,
-                        collection: name,
-                        shard: *id,
-                        from: from.peer,
-                        to,
-                        purpose,
-                    });
-                }
+            // While a better move waits, use only peers that will not have to give back what they take, or vice versa.
+            let final_move = match target.purpose {
+                Purpose::EvenCount(from, to) => to <= mean && mean < from,
+                _ => true,
+            };
+            if (final_move || !self.builder.queued) && self.start(&candidate, target) {
+                order = self.order(rule);
             }
         }
     }
-}
 
-/// The least loaded peer that this replica may move to, if the move improves the balance.
-fn target(
-    builder: &PlanBuilder<'_>,
-    rule: Rule,
-    name: &CollectionName,
-    shard: &Shard,
-    replica: &Replica,
-    from: &PeerLoad<'_>,
-    eligible: &[PeerLoad<'_>],
-) -> Option<(PeerId, u64, Purpose)> {
-    let facts = &builder.facts;
-    let on_source = facts.of_collection(name, from.peer);
-    for to in eligible {
-        let on_target = facts.of_collection(name, to.peer);
-        // The peers are sorted by load: if this one is too loaded, so are all that follow.
-        let enough = match rule {
-            Rule::Collection => on_target + 2 <= on_source,
-            Rule::Count => to.replicas + 2 <= from.replicas,
-            Rule::Bytes => bytes_apart(builder, from, to),
+    fn may_start(&mut self) -> bool {
+        let builder = &mut *self.builder;
+        *self.allowed.get_or_insert_with(|| {
+            if !builder.may_rebalance() {
+                return false;
+            }
+            // Rebalancing now would move the same replicas a second time once the replacement task joins.
+            let left = builder.replacement_due();
+            if let Some(left) = left {
+                builder.wait(Waiting::BalanceLater { left });
+            }
+            left.is_none()
+        })
+    }
+
+    fn start(&mut self, candidate: &Candidate<'_>, target: Target) -> bool {
+        let (from, to) = (candidate.from, target.peer);
+        let shard = ShardRef {
+            collection: candidate.collection.clone(),
+            shard: candidate.id,
         };
-        if !enough {
-            return None;
+        let builder = &mut *self.builder;
+        let started = !builder.is_transferring(&shard)
+            && builder.can_transfer(&shard, from, to, Priority::Yielding)
+            && builder.offer(
+                RepairAction::MoveReplica { shard, from, to },
+                target.purpose,
+            );
+        if started {
+            for balance in &mut self.sizes {
+                balance.shift(candidate.size, from, to);
+            }
         }
-        if shard.replicas.contains_key(&to.peer) || !has_room_for(to.disk, shard) {
-            continue;
+        started
+    }
+
+    fn order(&self, rule: Rule<'_>) -> Order<'a> {
+        let facts = &self.builder.facts;
+        let mut order = Order::new();
+        for candidate in facts.eligible.values() {
+            order.entry(candidate.zone).or_default().push(*candidate);
         }
-        let bytes = replica.bytes.unwrap_or(0);
-        let keeps_collection = on_target < on_source;
-        let (gain, purpose) = match rule {
-            Rule::Collection => (
-                u64::from(on_source - on_target),
-                Purpose::EvenCollection(on_source, on_target),
-            ),
-            Rule::Count if keeps_collection => (
-                u64::from(from.replicas - to.replicas),
-                Purpose::EvenCount(from.replicas, to.replicas),
-            ),
-            Rule::Bytes
-                if keeps_collection
-                    && to.replicas < from.replicas
-                    && bytes > 0
-                    && bytes < from.bytes - to.bytes =>
+        for eligible in order.values_mut() {
+            eligible.sort_by_cached_key(|it| {
+                let first = match rule {
+                    Rule::Collection(name) => u64::from(facts.of_collection(name, it.peer)),
+                    Rule::Size(index) => self.sizes.get(index).map_or(0, |by| by.load(it.peer)),
+                    Rule::Count => 0,
+                };
+                (first, it.replicas, it.bytes, it.peer)
+            });
+        }
+        order
+    }
+
+    /// Collects the collection's replicas that have a useful move, once for each permitted zone.
+    fn collect(
+        &self,
+        rule: Rule<'_>,
+        name: &'a CollectionName,
+        collection: &'a Collection,
+        order: &Order<'a>,
+        candidates: &mut Vec<(u64, Candidate<'a>)>,
+    ) {
+        let (view, facts) = (self.builder.view, &self.builder.facts);
+        let wanted = desired_replicas(collection.factor, facts.eligible.len());
+        for (id, shard) in &collection.shards {
+            let size = Size::of(shard).unwrap_or_default();
+            if let Rule::Size(index) = rule
+                && let Some(balance) = self.sizes.get(index)
+                && !shard.replicas.keys().any(|it| balance.burdens(size, *it))
             {
-                (
-                    bytes.min(from.bytes - to.bytes - bytes),
-                    Purpose::EvenBytes(from.bytes, to.bytes),
-                )
+                continue;
             }
-            Rule::Count | Rule::Bytes => continue,
-        };
-        return Some((to.peer, gain, purpose));
+            let health = ShardHealth::of(view, shard);
+            if !health.is_complete() || health.healthy.len() < wanted {
+                continue;
+            }
+            let crowd = crowd(view, shard, None);
+            let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
+            let holders = shard.replicas.keys();
+            for from in holders.filter_map(|peer| facts.eligible.get(peer)) {
+                for zone in order.keys() {
+                    let known = zone.is_some() && from.zone.is_some();
+                    if *zone != from.zone && !(known && of(&from.zone) > of(zone)) {
+                        continue;
+                    }
+                    let candidate = Candidate {
+                        collection: name,
+                        id: *id,
+                        shard,
+                        size,
+                        from: from.peer,
+                        zone: *zone,
+                    };
+                    if let Some(target) = self.target(rule, &candidate, order) {
+                        candidates.push((target.gain, candidate));
+                    }
+                }
+            }
+        }
     }
-    None
+
+    /// The least loaded peer that this replica may move to, if the move improves the balance.
+    fn target(
+        &self,
+        rule: Rule<'_>,
+        candidate: &Candidate<'a>,
+        order: &Order<'a>,
+    ) -> Option<Target> {
+        let (facts, size) = (&self.builder.facts, candidate.size);
+        let from = facts.eligible.get(&candidate.from)?;
+        let in_collection = |peer| facts.of_collection(candidate.collection, peer);
+        for to in order.get(&candidate.zone)? {
+            // The peers are sorted by load: if this one is too loaded, so are all that follow.
+            let (gain, purpose) = match rule {
+                Rule::Collection(_) => {
+                    let (most, fewest) = (in_collection(from.peer), in_collection(to.peer));
+                    let gain = most.checked_sub(fewest + 2)?;
+                    (u64::from(gain), Purpose::EvenCollection(most, fewest))
+                }
+                Rule::Count => {
+                    let gain = from.replicas.checked_sub(to.replicas + 2)?;
+                    let purpose = Purpose::EvenCount(from.replicas, to.replicas);
+                    (u64::from(gain), purpose)
+                }
+                Rule::Size(index) => {
+                    let balance = self.sizes.get(index)?;
+                    if !balance.relieves(size, from.peer, to.peer) {
+                        return None;
+                    }
+                    let (most, least) = (balance.load(from.peer), balance.load(to.peer));
+                    let weight = balance.weight(size);
+                    let gain = weight.min(most.saturating_sub(least).saturating_sub(weight));
+                    (gain, Purpose::EvenSize(balance.resource))
+                }
+            };
+            let rooms = &self.builder.workload.rooms;
+            if !candidate.shard.replicas.contains_key(&to.peer)
+                && (rule != Rule::Count || in_collection(to.peer) < in_collection(from.peer))
+                && (self.sizes.iter()).all(|it| it.tolerates(size, from.peer, to.peer))
+                && (rooms.get(to.peer)?.shortfall(size, Reserve::Ample)).is_none()
+            {
+                return Some(Target {
+                    peer: to.peer,
+                    gain,
+                    purpose,
+                });
+            }
+        }
+        None
+    }
 }
 
-/// Whether the size difference exceeds both the relative and the absolute threshold.
-fn bytes_apart(builder: &PlanBuilder<'_>, from: &PeerLoad<'_>, to: &PeerLoad<'_>) -> bool {
-    let share = to.bytes.saturating_mul(builder.settings.balance_percent) / 100;
-    from.bytes >= share
-        && from.bytes.saturating_sub(to.bytes) >= builder.settings.balance_bytes.max(1)
+/// The mean replica count of the eligible peers, rounded down.
+fn mean_replicas(facts: &ClusterCounts<'_>) -> u32 {
+    let total: u32 = facts.eligible.values().map(|it| it.replicas).sum();
+    let peers = u32::try_from(facts.eligible.len()).unwrap_or(u32::MAX);
+    total.checked_div(peers).unwrap_or(0)
 }

@@ -3,19 +3,24 @@
 //! The task stays ready until ECS stops it. ECS would replace an unready one with a task of the old
 //! revision.
 
+use core::cmp::Reverse;
+
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::records::DrainOrder;
 use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::cluster_view::Shard;
 use crate::repair::guard::{Refusal, replacement_peers};
 use crate::repair::liveness::Liveness;
-use crate::repair::placement::places;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::room::{Reserve, Size};
 use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
+use crate::repair::shortage::Blocked;
+use crate::repair::transfer_limits::Priority;
 use crate::repair::waiting::Waiting;
 
-/// Moves the draining task's replicas to other peers one at a time, then allows ECS to stop it. The task stays in Raft
-/// and forwards requests, because it receives traffic until ECS deregisters it from the load balancer.
+/// Moves the draining task's replicas to other peers, then allows ECS to stop it. The task stays in Raft and forwards
+/// requests, because it receives traffic until ECS deregisters it from the load balancer.
 pub(crate) fn drain_task(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let Some(leaving) = view.service.orders.leaving.clone() else {
@@ -42,56 +47,93 @@ pub(crate) fn drain_task(builder: &mut PlanBuilder<'_>) -> bool {
         };
         return builder.offer(RepairAction::CallBack(again), Purpose::HoldsAgain);
     }
-    held.iter().any(|shard| clear(builder, shard, leaving.peer))
+    clear(builder, &held, leaving.peer)
 }
 
-/// Moves the replica to another peer, or drops it if the other replicas already meet the desired count.
-fn clear(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
-    let view = builder.view;
-    // `report_unknowns` has already reported unreadable and resharding collections.
-    let Some(collection) = view.collection(&name.collection) else {
-        return false;
-    };
-    let Some(shard) = collection.shards.get(&name.shard) else {
-        return false;
-    };
-    let eligible = &builder.facts.eligible;
-    let healthy = ShardHealth::of(view, shard).healthy;
-    let rest = replacement_peers(shard, from)
-        .filter(|peer| eligible.contains_key(peer))
-        .count();
-    let drop = || RepairAction::DropReplica {
-        shard: name.clone(),
-        peer: from,
-    };
-    if rest >= desired_replicas(collection.factor, eligible.len()).max(1) {
-        return builder.offer(drop(), Purpose::Leaving);
+/// A replica on the draining peer.
+struct Held<'a> {
+    name: &'a ShardRef,
+    shard: &'a Shard,
+    factor: u32,
+    /// The replicas on eligible peers that can replace this one.
+    rest: usize,
+}
+
+/// Drops the replicas that are no longer needed, or else moves as many as can be transferred together.
+fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool {
+    let (view, eligible) = (builder.view, &builder.facts.eligible);
+    // `report_unknowns` has already reported unreadable collections.
+    let held = held.iter().filter_map(|name| {
+        let collection = view.collection(&name.collection)?;
+        let shard = collection.shards.get(&name.shard)?;
+        let rest = replacement_peers(shard, from).filter(|peer| eligible.contains_key(peer));
+        Some(Held {
+            name,
+            shard,
+            factor: collection.factor,
+            rest: rest.count(),
+        })
+    });
+    let (spare, mut needed): (Vec<_>, Vec<_>) =
+        held.partition(|it| it.rest >= desired_replicas(it.factor, eligible.len()).max(1));
+    let names = |held: &[Held<'_>]| held.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
+    if builder.drop_copies(&names(&spare), from, &Purpose::Leaving) {
+        return true;
     }
+    if builder.workload.unread {
+        return false;
+    }
+    // Largest first, so that small replicas fill the gaps instead of taking the room that a large one needs.
+    needed.sort_by_key(|it| Reverse(Size::of(it.shard).unwrap_or_default().disk));
+    needed.retain(|it| builder.has_room() && has_no_target(builder, it, from));
+    if !builder.chosen.is_empty() {
+        return true;
+    }
+    // If no peer can take a replica, drop it as long as enough remain for the final cluster size.
+    let most = min_remaining_replicas(u32::MAX, view);
+    let (spare, stuck): (Vec<_>, Vec<_>) =
+        (needed.into_iter()).partition(|it| it.rest >= desired_replicas(it.factor, most).max(1));
+    for it in stuck {
+        if (builder.places(it.name, it.shard, Some(from), Reserve::Normal)).is_empty() {
+            builder.no_place(Blocked::Drain, it.name, it.shard, Reserve::Normal);
+        }
+    }
+    builder.drop_copies(&names(&spare), from, &Purpose::Leaving)
+}
+
+/// Tries to move the replica to the best peer, and returns true if no peer accepts it. It waits for a busy peer unless
+/// that peer's transfer is slow, because rebalancing would have to move the replica again from any other.
+fn has_no_target(builder: &mut PlanBuilder<'_>, held: &Held<'_>, from: PeerId) -> bool {
+    let name = held.name;
+    let healthy = ShardHealth::of(builder.view, held.shard).healthy;
     if healthy.is_empty() {
         // If the shard has no healthy replica, keep this one even though it is unhealthy.
         builder.wait(Waiting::Refused {
-            action: drop(),
+            action: RepairAction::DropReplica {
+                shard: name.clone(),
+                peer: from,
+            },
             why: Refusal::LastCopy(name.clone()),
         });
     }
-    if !healthy.contains(&from) || !builder.no_transfer_running() {
-        // An unhealthy replica cannot be moved: another step creates a replacement, and then this one is dropped.
+    // An unhealthy replica cannot be moved: another step creates a replacement, and then this one is dropped.
+    if !healthy.contains(&from) || builder.is_transferring(name) {
         return false;
     }
-    let places = places(view, &builder.facts, &name.collection, shard, Some(from));
-    if places.is_empty() {
-        builder.wait(Waiting::NoPlace(name.clone()));
+    let mut busy = false;
+    for place in builder.places(name, held.shard, Some(from), Reserve::Normal) {
+        let to = place.peer;
+        if builder.can_transfer(name, from, to, Priority::Yielding) {
+            let shard = name.clone();
+            let action = RepairAction::MoveReplica { shard, from, to };
+            if builder.offer(action, Purpose::Leaving) {
+                return false;
+            }
+        } else if builder.memory.is_slow(builder.settings, to) {
+            busy = true;
+        } else {
+            return false;
+        }
     }
-    let moves = places.into_iter().any(|place| {
-        let action = RepairAction::MoveReplica {
-            shard: name.clone(),
-            from,
-            to: place.peer,
-        };
-        builder.offer(action, Purpose::Leaving)
-    });
-    // If no peer can take the replica, drop it as long as enough remain for the final cluster size.
-    moves
-        || (rest >= min_remaining_replicas(collection.factor, view)
-            && builder.offer(drop(), Purpose::Leaving))
+    !busy
 }

@@ -5,9 +5,10 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::guard::has_healthy_replica;
-use crate::repair::placement::places;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::waiting::Waiting;
+use crate::repair::room::Reserve;
+use crate::repair::shortage::Blocked;
+use crate::repair::transfer_limits::Priority;
 
 pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
@@ -30,10 +31,14 @@ fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     if held.is_empty() {
         return builder.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
     }
-    builder.drop_copies(&held, peer, &Purpose::Ending)
-        || held
-            .iter()
-            .any(|shard| move_only_replica(builder, shard, peer))
+    if builder.drop_copies(&held, peer, &Purpose::Ending) {
+        return true;
+    }
+    let mut chosen = false;
+    for shard in &held {
+        chosen |= builder.has_room() && move_only_replica(builder, shard, peer);
+    }
+    chosen
 }
 
 /// Moves the only replica of a shard with replication factor 1. It waits until the peer has stopped serving clients,
@@ -54,13 +59,14 @@ fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerI
     if !waits
         || collection.factor > 1
         || has_healthy_replica(view, shard)
-        || !builder.no_transfer_running()
+        || builder.workload.unread
+        || builder.is_transferring(name)
     {
         return false;
     }
-    let places = places(view, &builder.facts, &name.collection, shard, Some(from));
+    let places = builder.places(name, shard, Some(from), Reserve::Minimal);
     if places.is_empty() {
-        builder.wait(Waiting::NoPlace(name.clone()));
+        builder.no_place(Blocked::Drain, name, shard, Reserve::Minimal);
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
@@ -68,6 +74,7 @@ fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerI
             from,
             to: place.peer,
         };
-        builder.offer(action, Purpose::Ending)
+        builder.can_transfer(name, from, place.peer, Priority::Urgent)
+            && builder.offer(action, Purpose::Ending)
     })
 }

@@ -3,12 +3,15 @@
 use core::time::Duration;
 
 use crate::ids::PeerId;
-use crate::names::{CollectionName, ShardRef};
+use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{Collection, Replica, Shard};
-use crate::repair::placement::{places, sources};
+use crate::repair::placement::sources;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::room::Reserve;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
+use crate::repair::shortage::Blocked;
+use crate::repair::transfer_limits::Priority;
 use crate::repair::waiting::Waiting;
 
 /// Replicates shards that are down to one healthy replica, immediately and into any zone.
@@ -58,12 +61,19 @@ pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
                 let Some(from) = sources.into_iter().find(|from| *from != to) else {
                     continue;
                 };
-                let shard = ShardRef {
+                let name = ShardRef {
                     collection: name.clone(),
                     shard: *id,
                 };
+                if !builder.no_transfer_running() {
+                    return false;
+                }
+                if !may_overwrite(builder, &name, shard, to) {
+                    continue;
+                }
+                let shard = name;
                 let action = RepairAction::Replicate { shard, from, to };
-                if builder.no_transfer_running() && builder.offer(action, Purpose::Lacks(lack)) {
+                if builder.offer(action, Purpose::Lacks(lack)) {
                     return true;
                 }
             }
@@ -75,7 +85,6 @@ pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
 /// A shard that is under-replicated or has an unhealthy replica.
 struct DegradedShard<'a> {
     name: ShardRef,
-    collection: &'a CollectionName,
     shard: &'a Shard,
     health: ShardHealth,
     wanted: usize,
@@ -102,7 +111,6 @@ fn each_degraded(
                     collection: name.clone(),
                     shard: *id,
                 },
-                collection: name,
                 shard,
                 health,
                 wanted,
@@ -126,15 +134,16 @@ fn replicate(
     purpose: &Purpose,
     replacement_wait: Option<Duration>,
 ) -> bool {
-    let places = places(
-        builder.view,
-        &builder.facts,
-        degraded.collection,
-        degraded.shard,
-        None,
-    );
-    if places.is_empty() {
-        builder.wait(Waiting::NoPlace(degraded.name.clone()));
+    let reserve = Reserve::for_repair(&degraded.health);
+    let places = builder.places(&degraded.name, degraded.shard, None, reserve);
+    match replacement_wait {
+        _ if !places.is_empty() => {}
+        // The replacement task brings the room that is missing.
+        Some(left) => builder.wait(Waiting::Replacement {
+            shard: degraded.name.clone(),
+            left,
+        }),
+        None => builder.no_place(Blocked::Repair, &degraded.name, degraded.shard, reserve),
     }
     let only = match degraded.health.healthy[..] {
         [holder] if degraded.health.recovering.is_empty() => Some(holder),
@@ -156,7 +165,7 @@ fn replicate(
             &degraded.health.healthy,
             place.peer,
         ) {
-            if !builder.can_transfer(&degraded.name, from, place.peer) {
+            if !builder.can_transfer(&degraded.name, from, place.peer, Priority::Urgent) {
                 continue;
             }
             can_transfer = true;
@@ -207,8 +216,13 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
         if inactive_for < builder.settings.resync_timeout || !takes {
             continue;
         }
+        if builder.is_transferring(&degraded.name)
+            || !may_overwrite(builder, &degraded.name, degraded.shard, *to)
+        {
+            continue;
+        }
         for from in sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
-            if !builder.can_transfer(&degraded.name, from, *to) {
+            if !builder.can_transfer(&degraded.name, from, *to, Priority::Urgent) {
                 continue;
             }
             let action = RepairAction::Replicate {
@@ -222,4 +236,18 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
         }
     }
     false
+}
+
+/// Whether the peer has room for the complete replica in place of its current one. Otherwise records what it lacks.
+fn may_overwrite(
+    builder: &mut PlanBuilder<'_>,
+    name: &ShardRef,
+    shard: &Shard,
+    to: PeerId,
+) -> bool {
+    let shortfall = (builder.workload.rooms).shortfall(shard, to, Reserve::Minimal);
+    if let Some(shortfall) = shortfall {
+        builder.no_room(Blocked::Repair, name, shard, shortfall);
+    }
+    shortfall.is_none()
 }

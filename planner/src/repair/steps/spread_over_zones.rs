@@ -7,16 +7,18 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
-use crate::repair::placement::places;
+use crate::repair::placement::closest_fit;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::room::Reserve;
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
-use crate::repair::waiting::Waiting;
+use crate::repair::shortage::Blocked;
+use crate::repair::transfer_limits::Priority;
 
-/// Moves a replica out of a zone that has at least two more replicas of the shard than another. It only moves healthy,
+/// Moves replicas out of zones that have at least two more replicas of a shard than another. It only moves healthy,
 /// fully replicated shards, and only between known zones.
 pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if builder.drain_pending() {
+    if builder.drain_pending() || builder.queued || builder.workload.unread {
         return false;
     }
     let mut zones: Vec<&Zone> = builder
@@ -27,6 +29,7 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
         .collect();
     zones.sort_unstable();
     zones.dedup();
+    let mut allowed = None;
     for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
         let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
         for (id, shard) in &collection.shards {
@@ -41,59 +44,56 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
             if !health.is_complete() || health.healthy.len() < wanted {
                 continue;
             }
-            if !builder.no_transfer_running() || !builder.no_backup_running() {
-                return false;
+            if !builder.has_room() || !*allowed.get_or_insert_with(|| builder.may_rebalance()) {
+                return !builder.chosen.is_empty();
             }
             let shard_name = ShardRef {
                 collection: name.clone(),
                 shard: *id,
             };
-            if spread(builder, &shard_name, shard, &crowd) {
-                return true;
-            }
+            spread(builder, &shard_name, shard, &crowd);
         }
     }
-    false
+    !builder.chosen.is_empty()
 }
 
+/// Plans the best move of this shard, or waits for it: any other would have to be corrected by rebalancing.
 fn spread(
     builder: &mut PlanBuilder<'_>,
     name: &ShardRef,
     shard: &Shard,
     crowd: &BTreeMap<Option<&Zone>, u32>,
-) -> bool {
-    let zone = |peer: PeerId| builder.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
-    let of = |zone: Option<&Zone>| crowd.get(&zone).copied().unwrap_or(0);
-    let places = places(builder.view, &builder.facts, &name.collection, shard, None);
+) {
+    let view = builder.view;
+    let zone = |peer: PeerId| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
+    let of = |zone: &Zone| crowd.get(&Some(zone)).copied().unwrap_or(0);
+    let improves = |from: PeerId, to: PeerId| {
+        let (out, into) = (zone(from)?, zone(to)?);
+        (of(into) + 2 <= of(out)).then_some((out, into))
+    };
     let holders = crowded_first(builder, name, shard, crowd);
-    let moves: Vec<_> = holders
-        .iter()
-        .flat_map(|from| places.iter().map(move |place| (*from, place)))
-        .filter_map(|(from, place)| {
-            let (out, into) = (zone(from)?, zone(place.peer)?);
-            (of(Some(into)) + 2 <= of(Some(out))).then(|| {
-                let purpose = Purpose::Spread {
-                    from: out.clone(),
-                    to: into.clone(),
-                };
-                (from, place.peer, purpose)
-            })
-        })
-        .collect();
-    let most = shard.replicas.keys().map(|peer| of(zone(*peer))).max();
-    let could_take = builder.facts.eligible.iter().any(|(peer, candidate)| {
-        let emptier = candidate
-            .zone
-            .is_some_and(|zone| Some(of(Some(zone)) + 2) <= most);
-        emptier && !shard.replicas.contains_key(peer)
-    });
-    if moves.is_empty() && could_take {
-        builder.wait(Waiting::NoPlace(name.clone()));
+    let places = builder.places(name, shard, None, Reserve::Normal);
+    for from in holders.iter().copied() {
+        for to in places.iter().map(|place| place.peer) {
+            let Some((out, into)) = improves(from, to) else {
+                continue;
+            };
+            let purpose = Purpose::Spread {
+                from: out.clone(),
+                to: into.clone(),
+            };
+            let shard = name.clone();
+            if !builder.can_transfer(name, from, to, Priority::Yielding)
+                || builder.offer(RepairAction::MoveReplica { shard, from, to }, purpose)
+            {
+                return;
+            }
+        }
     }
-    moves.into_iter().any(|(from, to, purpose)| {
-        let shard = name.clone();
-        builder.offer(RepairAction::MoveReplica { shard, from, to }, purpose)
-    })
+    let helps = |to: PeerId| holders.iter().any(|from| improves(*from, to).is_some());
+    if let Some(shortfall) = closest_fit(&builder.workload.rooms, shard, Reserve::Normal, helps) {
+        builder.no_room(Blocked::Spread, name, shard, shortfall);
+    }
 }
 
 /// The peers that hold a shard: those in the zone with the most replicas first, then the most loaded.

@@ -1,0 +1,98 @@
+//! Checks that all replicas of a task fit on other peers, before anything is done that makes ECS stop it.
+
+use core::cmp::Reverse;
+
+use crate::ids::PeerId;
+use crate::names::ShardRef;
+use crate::repair::cluster_view::{ClusterView, Peer, Shard};
+use crate::repair::guard::Refusal;
+use crate::repair::guard::drain::safe;
+use crate::repair::room::{Reserve, Room, Rooms, Size};
+use crate::repair::shard_health::min_remaining_replicas;
+use crate::repair::shortage::{Blocked, Resource, Shortages};
+
+/// Places the replicas that must move off `from`, largest first, each on the peer with the most room.
+///
+/// In a rolling update to smaller tasks, room on outdated tasks does not count: they are to be stopped too, so using it
+/// would only make the update fail halfway.
+pub(super) fn replicas_fit(view: &ClusterView, rooms: &Rooms, from: PeerId) -> Result<(), Refusal> {
+    let shrinks = is_replaced_by_smaller(view, from);
+    let mut rooms = rooms.clone();
+    let mut shortages = Shortages::default();
+    for (size, name, shard) in to_move(view, from) {
+        let targets = rooms.iter().map(|(id, room)| (*id, room));
+        let mut targets: Vec<_> = targets
+            .filter(|(id, _)| !shard.replicas.contains_key(id))
+            .collect();
+        if targets.is_empty() {
+            return Err(Refusal::NotWhole(name));
+        }
+        targets.retain(|(id, _)| safe(view, from, *id, shard));
+        let stays = |(id, _): &(PeerId, &Room)| {
+            let peer = view.peers.get(id);
+            peer.is_some_and(|peer| is_current(view, peer))
+        };
+        if shrinks && targets.iter().any(stays) {
+            targets.retain(stays);
+        }
+        let ranked = targets.iter().map(|(id, room)| {
+            let shortfall = room.shortfall(size, Reserve::Normal);
+            (shortfall, Reverse(room.free()), *id)
+        });
+        match ranked.min().ok_or(Refusal::Unprotected)? {
+            (None, _, to) => rooms.expect(to, size),
+            (Some(shortfall), ..) => shortages.add(Blocked::Drain, &name, size, shortfall),
+        }
+    }
+    let shortage = shortages.totals().next();
+    shortage.map_or(Ok(()), |it| Err(Refusal::DoesNotFit(from, it)))
+}
+
+/// The peer's replicas that cannot simply be dropped, largest first.
+fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
+    let is_eligible = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
+    let others = view.peers.keys().filter(|it| **it != from);
+    let others = others.filter(|it| is_eligible(it)).count();
+    // `min_remaining_replicas` visits every peer, so it is computed once for the largest factor.
+    let most = min_remaining_replicas(u32::MAX, view).min(others);
+    let mut held = Vec::new();
+    for (name, collection) in view.known() {
+        let kept = usize::try_from(collection.factor.max(1)).map_or(most, |it| it.min(most));
+        for (id, shard) in &collection.shards {
+            let rest = shard.replicas.iter();
+            let rest = rest.filter(|(peer, it)| **peer != from && it.is_active());
+            if shard.replicas.contains_key(&from)
+                && rest.filter(|(peer, _)| is_eligible(peer)).count() < kept
+            {
+                let name = ShardRef {
+                    collection: name.clone(),
+                    shard: *id,
+                };
+                held.push((Size::of(shard).unwrap_or_default(), name, shard));
+            }
+        }
+    }
+    held.sort_by_key(|(size, ..)| Reverse(size.disk));
+    held
+}
+
+/// Whether the peer is outdated, and a task of the target revision has a smaller disk or less memory.
+pub(super) fn is_replaced_by_smaller(view: &ClusterView, id: PeerId) -> bool {
+    let outdated = |peer: &&Peer| view.service.is_outdated(&peer.details) == Some(true);
+    let Some(old) = view.peers.get(&id).filter(outdated) else {
+        return false;
+    };
+    let old = Room::of(id, old);
+    let mut current = view.peers.iter().filter(|(_, peer)| is_current(view, peer));
+    current.any(|(id, peer)| {
+        let new = Room::of(*id, peer);
+        Resource::ALL.into_iter().any(|resource| {
+            let levels = new.level(resource).zip(old.level(resource));
+            levels.is_some_and(|(new, old)| new.size < old.size)
+        })
+    })
+}
+
+fn is_current(view: &ClusterView, peer: &Peer) -> bool {
+    peer.is_eligible() && view.service.is_outdated(&peer.details) == Some(false)
+}

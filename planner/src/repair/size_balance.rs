@@ -1,0 +1,115 @@
+//! Decides whether a move makes the peers' use of disk or memory more even.
+//!
+//! A peer's *load* is the total weight of its replicas, and its *excess* is the part above a level slightly over the
+//! mean. No move changes a weight or the mean. A move that [`SizeBalance::relieves`] lowers the sum of squared excesses,
+//! and one that [`SizeBalance::tolerates`] does not raise it, so rebalancing terminates.
+//!
+//! Sizes drift with every merge. Relief therefore needs a load well above that level and a clear gain, and noise
+//! cannot make a move and its reverse both acceptable.
+
+use std::collections::BTreeMap;
+
+use crate::ids::PeerId;
+use crate::repair::cluster_view::ClusterView;
+use crate::repair::facts::remaining_holders;
+use crate::repair::room::{Room, Size};
+use crate::repair::shortage::Resource;
+
+/// The limit of the disk margin, so that large disks are balanced too.
+const LARGEST_DISK_MARGIN: u64 = 2 << 30;
+
+/// The load of the eligible peers for one resource, once all moves have finished.
+#[derive(Debug)]
+pub(crate) struct SizeBalance {
+    pub(crate) resource: Resource,
+    /// The smallest difference in load that is worth a move.
+    margin: u64,
+    mean: u64,
+    loads: BTreeMap<PeerId, u64>,
+}
+
+impl SizeBalance {
+    /// The balance of each resource whose capacity an eligible peer reports.
+    pub(crate) fn all(view: &ClusterView) -> Vec<Self> {
+        let all = Resource::ALL.into_iter();
+        all.filter_map(|resource| Self::of(view, resource))
+            .collect()
+    }
+
+    fn of(view: &ClusterView, resource: Resource) -> Option<Self> {
+        let eligible = || view.peers.iter().filter(|(_, peer)| peer.is_eligible());
+        let levels = eligible().filter_map(|(id, peer)| Room::of(*id, peer).level(resource));
+        let capacity = levels.map(|level| level.size).min()?;
+        let mut balance = Self {
+            resource,
+            margin: match resource {
+                Resource::Disk => (capacity / 20).min(LARGEST_DISK_MARGIN),
+                // A replica's memory is only an estimate.
+                Resource::Memory => capacity / 10,
+            },
+            mean: 0,
+            loads: eligible().map(|(id, _)| (*id, 0)).collect(),
+        };
+        for (_, collection) in view.known() {
+            for (id, shard) in &collection.shards {
+                let weight = balance.weight(Size::of(shard).unwrap_or_default());
+                for peer in remaining_holders(collection, *id, shard).filter(|_| weight > 0) {
+                    if let Some(load) = balance.loads.get_mut(&peer) {
+                        *load = load.saturating_add(weight);
+                    }
+                }
+            }
+        }
+        let total = (balance.loads.values()).fold(0_u64, |sum, load| sum.saturating_add(*load));
+        balance.mean = total / u64::try_from(balance.loads.len()).ok()?;
+        Some(balance)
+    }
+
+    /// A replica's size less a tenth of the margin. Tiny replicas weigh nothing, so only their count is balanced.
+    pub(crate) fn weight(&self, size: Size) -> u64 {
+        size.get(self.resource).saturating_sub(self.margin / 10)
+    }
+
+    pub(crate) fn load(&self, peer: PeerId) -> u64 {
+        self.loads.get(&peer).copied().unwrap_or(0)
+    }
+
+    /// The load up to which a peer has no excess.
+    fn level(&self) -> u64 {
+        self.mean.saturating_add(self.mean / 10 + self.margin / 2)
+    }
+
+    /// Whether the peer is overloaded, and this replica is heavy enough to make a difference.
+    pub(crate) fn burdens(&self, size: Size, from: PeerId) -> bool {
+        self.load(from) > self.mean.saturating_add(self.mean / 5 + self.margin)
+            && self.weight(size) > self.margin / 10
+    }
+
+    /// Whether the move takes a burden off the source and leaves the target clearly below the source's former load.
+    pub(crate) fn relieves(&self, size: Size, from: PeerId, to: PeerId) -> bool {
+        let before = self.load(from);
+        let after = self.load(to).saturating_add(self.weight(size));
+        self.burdens(size, from) && after.saturating_add(self.margin.max(before / 10)) < before
+    }
+
+    /// Whether the move leaves the target without excess, or at most as loaded as the source was.
+    pub(crate) fn tolerates(&self, size: Size, from: PeerId, to: PeerId) -> bool {
+        let weight = self.weight(size);
+        weight == 0 || self.load(to).saturating_add(weight) <= self.level().max(self.load(from))
+    }
+
+    /// Applies a planned move.
+    pub(crate) fn shift(&mut self, size: Size, from: PeerId, to: PeerId) {
+        let weight = self.weight(size);
+        self.loads
+            .insert(from, self.load(from).saturating_sub(weight));
+        self.loads.insert(to, self.load(to).saturating_add(weight));
+    }
+
+    /// The sum of squared excesses.
+    pub(crate) fn excess(&self) -> u128 {
+        let excess = |load: &u64| u128::from(load.saturating_sub(self.level())).pow(2);
+        let all = self.loads.values().map(excess);
+        all.fold(0, u128::saturating_add)
+    }
+}

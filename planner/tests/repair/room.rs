@@ -1,0 +1,243 @@
+//! Placement by size: where a replica fits, what is reported if it does not, and balancing by disk and memory.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use planner::ids::PeerId;
+use planner::names::ShardId;
+use planner::repair::action::RepairAction;
+use planner::repair::cluster_view::{ClusterView, Replica};
+use planner::repair::concerns::{Concern, Concerns};
+use planner::repair::guard::Refusal;
+use planner::repair::memory::ControllerMemory;
+use planner::repair::settings::ControllerSettings;
+use planner::repair::waiting::Waiting;
+use planner::repair::{RepairPlan, plan_repairs};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::guards::{FOUR, ONE, THREE, TWO, collection, disk, good, hold, may, shard};
+use crate::promises;
+use crate::properties::{complete, even_view};
+use crate::sim::{GIB, MIB, Sim};
+
+fn replicate(id: u32, to: PeerId) -> RepairAction {
+    let (shard, from) = (shard(id), ONE);
+    RepairAction::Replicate { shard, from, to }
+}
+
+fn shift(to: PeerId) -> RepairAction {
+    let (shard, from) = (shard(0), ONE);
+    RepairAction::MoveReplica { shard, from, to }
+}
+
+fn replicas(view: &mut ClusterView, id: u32) -> impl Iterator<Item = &mut Replica> {
+    let shard = collection(view).shards.get_mut(&ShardId(id)).unwrap();
+    shard.replicas.values_mut()
+}
+
+fn plan(view: &ClusterView) -> RepairPlan {
+    let settings = ControllerSettings::default();
+    plan_repairs(&settings, &ControllerMemory::default(), view)
+}
+
+/// Checks that the action needs exactly this much free space on its target's disk of 20 GiB.
+#[track_caller]
+fn needs(view: &ClusterView, action: &RepairAction, free: u64) {
+    let (mut view, (_, _, to)) = (view.clone(), action.transfer().unwrap());
+    disk(&mut view, to, free);
+    assert_eq!(may(&view, action.clone()), Ok(()));
+    disk(&mut view, to, free - 1);
+    assert_eq!(may(&view, action.clone()), Err(Refusal::NoRoom(to)));
+}
+
+#[test]
+fn the_reserve_shrinks_with_the_urgency_of_the_transfer() {
+    let mut view = good();
+    needs(&view, &shift(FOUR), 4 * GIB);
+    needs(&view, &replicate(0, FOUR), 3 * GIB);
+    // Shard 1 has one healthy replica, and a failed one on peer 2 whose space the transfer reuses.
+    needs(&view, &replicate(1, FOUR), 2 * GIB);
+    needs(&view, &replicate(1, TWO), GIB);
+    view.peers.get_mut(&TWO).unwrap().zone = Some("a".into());
+    needs(&view, &shift(FOUR), 3 * GIB);
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    needs(&view, &shift(FOUR), 3 * GIB);
+    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    needs(&view, &shift(FOUR), 2 * GIB);
+}
+
+#[test]
+fn data_that_is_arriving_or_not_measured_yet_takes_room() {
+    let mut view = good();
+    replicas(&mut view, 0).for_each(|it| it.bytes = Some(MIB));
+    replicas(&mut view, 1).for_each(|it| it.bytes = Some(2 * MIB));
+    let mut arriving = view.clone();
+    arriving.assume(&replicate(1, FOUR));
+    needs(&arriving, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
+    hold(&mut view, 1, FOUR, true);
+    replicas(&mut view, 1).last().unwrap().bytes = None;
+    needs(&view, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
+    replicas(&mut view, 1).last().unwrap().bytes = Some(2 * MIB);
+    needs(&view, &replicate(0, FOUR), 2 * GIB + MIB);
+}
+
+#[test]
+fn a_replica_must_fit_in_memory() {
+    let mut view = good();
+    let resources = &mut view.peers.get_mut(&FOUR).unwrap().details.resources;
+    (resources.memory_limit, resources.memory_used) = (Some(20 * GIB), Some(15 * GIB));
+    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
+    assert_eq!(may(&view, replicate(0, FOUR)), Ok(()));
+    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB + 1));
+    assert_eq!(may(&view, replicate(0, FOUR)), Err(Refusal::NoRoom(FOUR)));
+}
+
+#[test]
+fn an_unknown_size_delays_optional_moves_but_no_repair() {
+    let mut view = good();
+    replicas(&mut view, 0).for_each(|it| it.bytes = None);
+    needs(&view, &replicate(0, FOUR), 2 * GIB);
+    assert_eq!(may(&view, shift(FOUR)), Ok(()));
+    disk(&mut view, FOUR, 20 * GIB);
+    assert_eq!(may(&view, shift(FOUR)), Err(Refusal::SizeUnknown(shard(0))));
+
+    let mut view = one_zone(&[(1, GIB), (1, GIB)]);
+    assert_eq!(plan(&view).actions.len(), 1);
+    replicas(&mut view, 1).for_each(|it| it.bytes = None);
+    assert_eq!(plan(&view).waiting_on, [Waiting::SizeUnknown(shard(1))]);
+}
+
+#[test]
+fn a_shortage_raises_one_alarm_whose_text_ignores_small_changes() {
+    let settings = ControllerSettings::default();
+    let mut view = good();
+    view.peers.remove(&THREE);
+    hold(&mut view, 1, TWO, true);
+    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(3));
+    let mut concerns = Concerns::default();
+    let mut alarms_after = |seconds: u64, free: u64| {
+        disk(&mut view, FOUR, free);
+        let (plan, memory) = (plan(&view), ControllerMemory::default());
+        for _ in 0..seconds {
+            concerns.observe(&settings, Duration::from_secs(1), &view, &memory, &[&plan]);
+        }
+        let alarms = concerns.alarms(&settings);
+        alarms.iter().map(Concern::to_string).collect::<Vec<_>>()
+    };
+    assert!(alarms_after(10, 2 * GIB).is_empty());
+    let expected = "2048 MiB of disk space is missing to repair 2 replicas, including one of shard c/0: deploy \
+        tasks with a larger disk or more memory, or delete data";
+    assert_eq!(alarms_after(20, 2 * GIB - MIB), [expected]);
+    assert!(alarms_after(1, GIB)[0].starts_with("3072 MiB"));
+    assert!(alarms_after(11, 10 * GIB).is_empty());
+}
+
+#[test]
+fn no_shortage_is_reported_while_a_replacement_task_is_expected() {
+    let mut view = good();
+    view.peers.remove(&THREE);
+    hold(&mut view, 1, TWO, true);
+    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(4));
+    disk(&mut view, FOUR, 0);
+    let waiting = plan(&view).waiting_on;
+    let expected = |why: &Waiting| matches!(why, Waiting::Replacement { .. });
+    assert!(
+        waiting.len() == 2 && waiting.iter().all(expected),
+        "{waiting:?}"
+    );
+}
+
+/// Two peers in one zone with disks of 20 GiB, and shards with one replica each, given as its peer and size.
+fn one_zone(shards: &[(u64, u64)]) -> ClusterView {
+    let holders: Vec<_> = shards.iter().map(|(peer, _)| vec![*peer]).collect();
+    let mut view = even_view(&["a"], 2, &holders, 1);
+    for (id, (_, bytes)) in (0..).zip(shards) {
+        replicas(&mut view, id).for_each(|it| it.bytes = Some(*bytes));
+    }
+    for peer in [ONE, TWO] {
+        let held = shards.iter().filter(|(holder, _)| *holder == peer.0);
+        disk(&mut view, peer, 20 * GIB - held.map(|it| it.1).sum::<u64>());
+    }
+    view
+}
+
+/// The peer of each shard's first replica.
+fn holders(view: &mut ClusterView) -> Vec<u64> {
+    let shards = collection(view).shards.values();
+    shards
+        .map(|it| it.replicas.keys().next().unwrap().0)
+        .collect()
+}
+
+/// Applies the planned moves until none is left, and returns the holders.
+fn balanced(mut view: ClusterView) -> Vec<u64> {
+    for _ in 0..10 {
+        let actions = plan(&view).actions;
+        if actions.is_empty() {
+            return holders(&mut view);
+        }
+        actions
+            .iter()
+            .for_each(|it| complete(&mut view, &it.action));
+    }
+    panic!("the replicas keep moving");
+}
+
+#[test]
+fn a_large_replica_is_swapped_for_a_small_one() {
+    let view = one_zone(&[(1, 5 * GIB), (1, 5 * GIB), (2, MIB), (2, MIB)]);
+    assert_eq!(balanced(view), [2, 1, 1, 2]);
+
+    let mut view = one_zone(&[(1, MIB), (1, MIB), (2, MIB), (2, MIB)]);
+    for peer in view.peers.values_mut() {
+        let resources = &mut peer.details.resources;
+        (resources.memory_limit, resources.memory_used) = (Some(16 * GIB), Some(GIB));
+    }
+    for id in [0, 1] {
+        replicas(&mut view, id).for_each(|it| it.memory = Some(4 * GIB));
+    }
+    assert_eq!(balanced(view), [2, 1, 1, 2]);
+}
+
+#[test]
+fn a_small_difference_or_one_that_no_move_reduces_is_left_alone() {
+    let close = [(1, 5 * GIB), (1, GIB), (2, 4 * GIB), (2, GIB / 2)];
+    assert_eq!(balanced(one_zone(&close)), [1, 1, 2, 2]);
+    let one_giant = [(1, 12 * GIB), (1, MIB), (2, MIB), (2, MIB)];
+    assert_eq!(balanced(one_zone(&one_giant)), [1, 1, 2, 2]);
+}
+
+#[test]
+fn noisy_sizes_never_repeat_a_move() {
+    let mut moves = 0;
+    for seed in 0..100 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut sim = Sim::new(ControllerSettings::default());
+        (sim.disk, sim.noise) = (Some(40 * GIB), 10);
+        (sim.round, sim.transfer_time) = (Duration::from_secs(5), Duration::from_secs(5));
+        let peers = rng.random_range(4..=9);
+        sim.wanted_tasks = Some(peers);
+        for index in 0..peers {
+            if index == 3 || index == peers - 1 {
+                for number in 0..4 {
+                    let name = format!("c{index}-{number}");
+                    sim.place(&name, rng.random_range(1..=3), 2, rng.random_range(0..9));
+                    let created = sim.collections.get_mut(&name.as_str().into());
+                    created.unwrap().bytes = rng.random_range(1..70_u64).pow(2) * MIB;
+                }
+            }
+            sim.add_peer(Some(["a", "b"][index % 2]), None);
+        }
+        let mut made = BTreeSet::new();
+        for _ in 0..300 {
+            for planned in sim.tick().into_iter().flat_map(|plan| plan.actions) {
+                let first = made.insert(planned.action.clone());
+                assert!(first, "seed {seed}: {planned}\n{}", sim.log.join("\n"));
+            }
+            promises::hold(&sim).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        }
+        moves += made.len();
+    }
+    assert!(moves > 500, "{moves}");
+}
