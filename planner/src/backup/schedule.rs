@@ -97,24 +97,11 @@ impl Interval {
     }
 }
 
-/// Whether the host's clock is synchronized, according to the ECS task metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Synchronised {
-    /// The clock is synchronized.
-    Yes,
-    /// The clock is known not to be synchronized.
-    No,
-    /// The status is not reported. This is the case on most platforms, so it does not block backups.
-    Unknown,
-}
-
 /// The state that determines whether a scheduled backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleInput {
     /// The current wall-clock time.
     pub now: Utc,
-    /// Whether the wall clock is synchronized.
-    pub synchronised: Synchronised,
     /// The scheduled and final backups in the store.
     pub taken: Observed<ScheduledBackups>,
     /// The running backup, if any.
@@ -192,9 +179,6 @@ pub enum NotDueReason {
         /// The ID of the backup that is dated in the future.
         newest: BackupId,
     },
-    /// The clock is known to be wrong.
-    #[display("this task's clock is not synchronized")]
-    Unsynchronised,
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
     Unread(String),
@@ -275,9 +259,6 @@ impl BackupSchedule {
         };
         if let Some(hold) = input.hold {
             return not_yet(NotDueReason::Hold(hold));
-        }
-        if input.synchronised == Synchronised::No {
-            return not_yet(NotDueReason::Unsynchronised);
         }
         let taken = match &input.taken {
             Observed::Known(taken) => taken,

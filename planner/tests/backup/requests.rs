@@ -8,7 +8,7 @@ use planner::backup::request::{
     decide_request,
 };
 use planner::backup::schedule::{
-    self, BackupSchedule, HoldReason, Interval, NotDueReason, ScheduledBackups, Synchronised,
+    self, BackupSchedule, HoldReason, Interval, NotDueReason, ScheduledBackups,
 };
 use planner::observed::Observed;
 use planner::records::backup::read::read;
@@ -181,7 +181,6 @@ fn the_age_of_a_request_is_the_difference_of_two_clocks() {
 fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
     let input = |now: &str| schedule::ScheduleInput {
         now: at(now),
-        synchronised: Synchronised::Unknown,
         // `taken` lists only scheduled backups, so the manual backup does not appear in it.
         taken: Observed::Known(ScheduledBackups {
             newest: Some(backup_id(SLOT)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use planner::backup::schedule::{
     BackupSchedule, ClockError, DueBackup, HoldReason, Interval, NotDueReason, ScheduleCheck,
-    ScheduleInput, ScheduledBackups, Synchronised,
+    ScheduleInput, ScheduledBackups,
 };
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -18,7 +18,6 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 fn input(now: &str, newest: Option<&str>) -> ScheduleInput {
     ScheduleInput {
         now: at(now),
-        synchronised: Synchronised::Yes,
         taken: known(newest.map(backup_id)),
         under_way: None,
         hold: None,
@@ -163,22 +162,6 @@ fn unreadable_store_starts_no_backup_and_counts_no_miss() {
     assert_eq!(clock.tick(&unread).missed, 0);
     let tick = clock.tick(&input("2026-02-28T09:47:00Z", Some("20260228T093000Z")));
     assert_eq!(tick.missed, 1, "09:45; another controller took the others");
-}
-
-#[test]
-fn a_clock_that_is_known_to_be_wrong_makes_no_backup() {
-    let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut wrong = input("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
-    wrong.synchronised = Synchronised::No;
-    assert_eq!(why(&clock.tick(&wrong)), NotDueReason::Unsynchronised);
-    wrong.now = at("2026-02-28T09:16:01Z");
-    assert_eq!(clock.tick(&wrong).missed, 1);
-    wrong.now = at("2026-02-28T09:30:00Z");
-    wrong.synchronised = Synchronised::Unknown;
-    assert_eq!(
-        due(&clock.tick(&wrong)),
-        Some(backup_id("20260228T093000Z"))
-    );
 }
 
 #[test]
@@ -339,7 +322,6 @@ proptest! {
             }
             let input = ScheduleInput {
                 now: moment,
-                synchronised: Synchronised::Unknown,
                 taken: known(newest),
                 under_way: None,
                 hold: None,
@@ -373,7 +355,6 @@ proptest! {
             let moment = Utc::from_unix(now).unwrap();
             let input = ScheduleInput {
                 now: moment,
-                synchronised: Synchronised::Yes,
                 taken: known(newest),
                 under_way: None,
                 hold: None,
@@ -390,7 +371,6 @@ proptest! {
         let settled = interval.next(last).plus(Duration::from_secs(200));
         let input = ScheduleInput {
             now: settled,
-            synchronised: Synchronised::Yes,
             taken: known(newest),
             under_way: None,
             hold: None,

@@ -18,9 +18,7 @@ use planner::backup::prune::repository::is_backup_near;
 use planner::backup::prune::retention;
 use planner::backup::request::{BackupRequest, RequestDecision, RequestInput, decide_request};
 use planner::backup::restore::choose::unexplained_losses;
-use planner::backup::schedule::{
-    BackupSchedule, DueBackup, HoldReason, ScheduleInput, Synchronised,
-};
+use planner::backup::schedule::{BackupSchedule, DueBackup, HoldReason, ScheduleInput};
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -262,7 +260,6 @@ impl BackupScheduler {
         let tick = state.clock.tick(&ScheduleInput {
             now,
             // Few platforms report the clock status in the task metadata, so it is not read.
-            synchronised: Synchronised::Unknown,
             taken: catalog.taken(),
             under_way: None,
             hold,
