@@ -243,7 +243,7 @@ groups:
         annotations:
           summary: "Less than 512 MiB, or 2 %, of the disk is free."
           description: "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default)."
-          action: "Delete points or collections, add tasks, or give the task a larger disk."
+          action: "Delete points or collections, or give the task a larger disk. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_full
       - alert: QdrantDiskHigh
         expr: "max by (name) (entrypoint_alarm{name=\"disk_high\"}) == 1"
@@ -254,7 +254,7 @@ groups:
         annotations:
           summary: "Disk usage has reached 80 %. The alarm clears below 75 %."
           description: "Repairs and snapshots also need free space."
-          action: "Give the task definition a larger disk, or add tasks."
+          action: "Give the task a larger disk. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_high
       - alert: QdrantDiskFillsSoon
         expr: "max by (name) (entrypoint_alarm{name=\"disk_fills_soon\"}) == 1"
@@ -265,7 +265,7 @@ groups:
         annotations:
           summary: "At the last hour's growth rate, the disk will be full within six hours."
           description: "Qdrant will reject writes."
-          action: "Find out what is being written. Enlarge the disk or add tasks before it fills up."
+          action: "Find out what is being written, and enlarge the disk before it fills up. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_fills_soon
       - alert: QdrantMemoryHigh
         expr: "max by (name) (entrypoint_alarm{name=\"memory_high\"}) == 1"
@@ -276,7 +276,7 @@ groups:
         annotations:
           summary: "Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit."
           description: "At the limit, the kernel kills Qdrant or refuses to map its files."
-          action: "Give the task more memory, add tasks, or store vectors on disk. To reduce mappings, use fewer collections or shards."
+          action: "Give the task more memory, or store vectors on disk. To reduce mappings, use fewer collections or shards. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#memory_high
       - alert: QdrantMemoryFillsSoon
         expr: "max by (name) (entrypoint_alarm{name=\"memory_fills_soon\"}) == 1"
@@ -287,7 +287,7 @@ groups:
         annotations:
           summary: "At the last hour's growth rate, memory will run out within six hours."
           description: "The kernel will kill Qdrant."
-          action: "Give the task more memory, or add tasks."
+          action: "Give the task more memory. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#memory_fills_soon
       - alert: QdrantOutOfMemory
         expr: "max by (name) (entrypoint_alarm{name=\"out_of_memory\"}) == 1"
@@ -384,7 +384,7 @@ groups:
           severity: critical
           alarm: repair_stuck
         annotations:
-          summary: "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer)."
+          summary: "A replica fits on no task, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT."
           description: "Missing replicas are not replaced, or a deployment is stalled."
           action: "Run `entrypoint plan` to see what the repair is waiting for."
           runbook: docs/runbook.md#repair_stuck

@@ -9,7 +9,7 @@ from conftest import DEPLOY
 from build import Value, read
 
 pytestmark = pytest.mark.parametrize("template", ["cluster.yaml", "cluster-full.yaml"])
-BETWEEN_TASKS = ["/v1/hello", "/v1/digests", "/v1/replica-loads"]
+BETWEEN_TASKS = ["/v1/hello", "/v1/digests", "/v1/replica-loads", "/v1/replica-sizes"]
 BACKUP_FILES = [f"/v1/{route}/20261227T051939Z/c000/s0-1.shard" for route in ("backups", "sets", "restores")]
 QDRANT = ["/", "/metrics", "/readyz", "/dashboard", "/collections/status", "/cluster"]
 

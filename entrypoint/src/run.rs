@@ -233,6 +233,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
             canary,
             qdrant: QdrantMetrics::new(qdrant_client.clone()),
             ports,
+            storage: config.qdrant.storage_path.clone(),
             control_port: config.control_port,
             tls,
         },

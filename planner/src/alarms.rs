@@ -149,23 +149,23 @@ alarms! {
     DiskFull = "disk_full", Critical,
         "Less than 512 MiB, or 2 %, of the disk is free.",
         "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default).",
-        "Delete points or collections, add tasks, or give the task a larger disk.";
+        "Delete points or collections, or give the task a larger disk. The alarm message says whether more tasks can help.";
     DiskHigh = "disk_high", Warning,
         "Disk usage has reached 80 %. The alarm clears below 75 %.",
         "Repairs and snapshots also need free space.",
-        "Give the task definition a larger disk, or add tasks.";
+        "Give the task a larger disk. The alarm message says whether more tasks can help.";
     DiskFillsSoon = "disk_fills_soon", Warning,
         "At the last hour's growth rate, the disk will be full within six hours.",
         "Qdrant will reject writes.",
-        "Find out what is being written. Enlarge the disk or add tasks before it fills up.";
+        "Find out what is being written, and enlarge the disk before it fills up. The alarm message says whether more tasks can help.";
     MemoryHigh = "memory_high", Warning,
         "Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit.",
         "At the limit, the kernel kills Qdrant or refuses to map its files.",
-        "Give the task more memory, add tasks, or store vectors on disk. To reduce mappings, use fewer collections or shards.";
+        "Give the task more memory, or store vectors on disk. To reduce mappings, use fewer collections or shards. The alarm message says whether more tasks can help.";
     MemoryFillsSoon = "memory_fills_soon", Warning,
         "At the last hour's growth rate, memory will run out within six hours.",
         "The kernel will kill Qdrant.",
-        "Give the task more memory, or add tasks.";
+        "Give the task more memory. The alarm message says whether more tasks can help.";
     OutOfMemory = "out_of_memory", Critical,
         "The OOM killer terminated a process in this task in the last ten minutes.",
         "Qdrant restarts and reloads its data. Its replicas are unavailable until then.",
@@ -200,7 +200,7 @@ alarms! {
         "Missing replicas are not replaced.",
         "The `heal.failed` log events contain Qdrant's response.";
     RepairStuck = "repair_stuck", Critical,
-        "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer).",
+        "A replica fits on no task, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT.",
         "Missing replicas are not replaced, or a deployment is stalled.",
         "Run `entrypoint plan` to see what the repair is waiting for.";
     BackupOverdue = "backup_overdue", Critical,

@@ -32,6 +32,7 @@ mod settled;
 mod shards;
 mod sizes;
 mod snapshots;
+mod traffic;
 mod url;
 pub mod wire;
 

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::request::Request;
-use crate::{Client, CollectionParams, Error, ReplicaState};
+use crate::{Client, CollectionParams, Error, ReplicaState, ShardKey};
 
 /// The timeout of the telemetry request. It is short, because one loading replica blocks the whole response.
 const WAIT_SECS: u64 = 2;
@@ -22,6 +22,8 @@ pub struct SettledCollection {
     pub params: CollectionParams,
     /// The peers that hold each shard.
     pub holders: BTreeMap<u32, BTreeSet<u64>>,
+    /// The key of each shard, with custom sharding.
+    pub keys: BTreeMap<u32, ShardKey>,
 }
 
 #[derive(Deserialize)]
@@ -51,6 +53,7 @@ struct Config {
 #[derive(Deserialize)]
 struct Shard {
     id: u32,
+    key: Option<ShardKey>,
     local: Option<IgnoredAny>,
     remote: Vec<IgnoredAny>,
     replicate_states: BTreeMap<u64, ReplicaState>,
@@ -78,10 +81,14 @@ impl Collection {
         if !self.transfers?.is_empty() || !self.resharding?.is_empty() {
             return None;
         }
-        let holders = self.shards?.into_iter().map(Shard::holders);
+        let shards = self.shards?;
+        let key = |shard: &Shard| Some((shard.id, shard.key.clone()?));
+        let keys = shards.iter().filter_map(key).collect();
+        let holders = shards.into_iter().map(Shard::holders);
         let settled = SettledCollection {
             params: self.config?.params,
             holders: holders.collect::<Option<_>>()?,
+            keys,
         };
         Some((self.id, settled))
     }
@@ -109,7 +116,7 @@ mod tests {
         json!({
             "id": "c",
             "config": {"params": {"shard_number": 1, "replication_factor": 2, "write_consistency_factor": 1}},
-            "shards": [{"id": 0, "local": {}, "remote": [{}], "replicate_states": {"1": "Active", "2": "Active"}}],
+            "shards": [{"id": 0, "key": 7, "local": {}, "remote": [{}], "replicate_states": {"1": "Active", "2": "Active"}}],
             "transfers": [],
             "resharding": [],
         })
@@ -123,6 +130,7 @@ mod tests {
     #[test]
     fn a_settled_collection_names_its_holders() {
         let (name, collection) = settled(&answer()).unwrap();
+        assert_eq!(collection.keys, [(0, ShardKey::Number(7))].into());
         assert_eq!(
             (name.as_str(), collection.params.replication_factor),
             ("c", 2)

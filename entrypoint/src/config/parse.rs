@@ -95,6 +95,19 @@ impl Value for u32 {
     }
 }
 
+impl Value for usize {
+    const KIND: &'static str = "number";
+    const FORM: &'static str = "a whole number";
+
+    fn parse(text: &str) -> Result<Self> {
+        digits(text)?.parse().map_err(|_| anyhow!("too large"))
+    }
+
+    fn show(&self) -> Option<String> {
+        Some(self.to_string())
+    }
+}
+
 impl Value for MinReplicationFactor {
     const KIND: &'static str = "number or `off`";
     const FORM: &'static str = "a positive whole number, or off";

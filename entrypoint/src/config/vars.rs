@@ -307,6 +307,14 @@ variables! {
         "set by the entrypoint, see below",
         "The default replication factor of new collections. If set, it is also the default of \
         ENTRYPOINT_REPLICATION_FACTOR.");
+    incoming_transfers: Option<usize> = QDRANT_INCOMING_TRANSFERS var(
+        "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT", Group::Qdrant, || None,
+        "The maximum number of transfers of one collection to one node. If set, it also limits the controller's \
+        transfers, to no fewer than one.");
+    outgoing_transfers: Option<usize> = QDRANT_OUTGOING_TRANSFERS var(
+        "QDRANT__STORAGE__PERFORMANCE__OUTGOING_SHARD_TRANSFERS_LIMIT", Group::Qdrant, || None,
+        "The maximum number of transfers of one collection from one node. If set, it also limits the controller's \
+        transfers, to no fewer than one.");
     cluster_enabled: bool = QDRANT_CLUSTER_ENABLED var("QDRANT__CLUSTER__ENABLED", Group::Qdrant, || true,
         "Enables distributed mode, which the entrypoint requires; false is rejected.");
     tls: bool = QDRANT_ENABLE_TLS var("QDRANT__SERVICE__ENABLE_TLS", Group::Qdrant, || false,

@@ -10,6 +10,7 @@ pub(crate) mod content;
 mod extra_copies;
 mod findings;
 mod focus;
+pub(crate) mod local_sizes;
 pub(crate) mod peer_liveness;
 mod recheck;
 mod remove_stopping_peer;
@@ -26,8 +27,9 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use planner::alarms::Raised;
 use planner::ids::{PeerId, TaskId};
+use planner::names::CollectionName;
 use planner::observed::Observed;
-use planner::repair::cluster_view::{ClusterView, Peer};
+use planner::repair::cluster_view::{ClusterView, Collection, Peer};
 use planner::repair::concerns::Concerns;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
@@ -39,6 +41,7 @@ use tokio::sync::watch as channel;
 use crate::config::RepairMode;
 use crate::events;
 use crate::log::chain;
+use crate::platform::discovery::Prober;
 use crate::qdrant::probe_commit;
 use crate::runtime::cluster::{count_copies, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
@@ -58,6 +61,8 @@ use crate::runtime::cluster::observe_cluster::SurveyError;
 
 /// The delay between iterations while one of the controller's changes is in progress.
 const BUSY: Duration = Duration::from_millis(200);
+/// The same while reads are restricted to the changing collections, which makes an iteration cheap.
+const FOCUSED: Duration = Duration::from_millis(100);
 /// The delay after a change that takes effect immediately.
 const NEXT: Duration = Duration::from_millis(20);
 
@@ -89,6 +94,7 @@ impl Controller {
     /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         client: Client,
+        prober: Prober,
         settings: ControllerSettings,
         mode: RepairMode,
         shared_status: channel::Sender<SharedStatus>,
@@ -105,7 +111,7 @@ impl Controller {
             timers: Timers::default(),
             incomplete: None,
             extra: None,
-            sizes: Sizes::default(),
+            sizes: Sizes::new(prober),
             recoveries: UserRecoveries::default(),
             focus: Focus::default(),
             last: None,
@@ -138,7 +144,7 @@ impl Controller {
         if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
             extra.interrupted();
         }
-        let surveyed = self.survey(context, step).await;
+        let surveyed = self.survey(context, step, false).await;
         let surveyed = match surveyed {
             Ok((view, timers)) => self
                 .add_tracked_state(view)
@@ -163,21 +169,10 @@ impl Controller {
         };
         self.log_peer_changes(&view);
         self.memory.observe(&self.settings, step, &view);
-        let mut plan = repair::plan_repairs(&self.settings, &self.memory, &view);
-        if plan.withheld.is_some() && self.mode == RepairMode::Act {
-            // Only a test write proves that Raft can commit. Make one only when an action depends on the result.
-            view.commits = self.probe().await;
-            plan = repair::plan_repairs(&self.settings, &self.memory, &view);
-            if plan
-                .actions
-                .iter()
-                .any(|planned| !planned.action.is_order())
-            {
-                self.recoveries.observe(&self.client, &view).await;
-                self.recoveries.mark(&mut view);
-                plan = repair::plan_repairs(&self.settings, &self.memory, &view);
-            }
-        }
+        let plan = match self.plan_more_transfers(&mut view) {
+            Some(plan) => plan,
+            None => self.plan(&mut view).await,
+        };
         let orders = match self.mode {
             RepairMode::DryRun => Some(self.orders(&mut view).await),
             RepairMode::Act => None,
@@ -193,21 +188,72 @@ impl Controller {
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
             // Poll faster only during the controller's own transfers, so that the next one starts promptly.
-            return self.memory.is_busy().then_some(BUSY);
+            // A restricted read may hide further work, so a full one follows it without waiting.
+            let busy = self.memory.is_busy() || self.focus.names().is_some();
+            return busy.then(|| self.busy_delay());
         }
         self.focus.on(&plan.actions, collections, now);
         self.act(&plan.actions, leadership).await;
         let mut actions = plan.actions.iter().map(|planned| &planned.action);
         Some(match actions.any(|action| action.transfer().is_some()) {
-            true => BUSY,
+            true => self.busy_delay(),
             false => NEXT,
         })
     }
 
+    fn busy_delay(&self) -> Duration {
+        self.focus.names().map_or(BUSY, |_| FOCUSED)
+    }
+
+    /// Plans the next actions. If there are any, makes a test write and looks for snapshot recoveries first.
+    async fn plan(&mut self, view: &mut ClusterView) -> RepairPlan {
+        let mut plan = repair::plan_repairs(&self.settings, &self.memory, view);
+        if plan.withheld.is_some() && self.mode == RepairMode::Act {
+            // Only a test write proves that Raft can commit. Make one only when an action depends on the result.
+            view.commits = self.probe().await;
+            plan = repair::plan_repairs(&self.settings, &self.memory, view);
+            if plan
+                .actions
+                .iter()
+                .any(|planned| !planned.action.is_order())
+            {
+                self.recoveries.observe(&self.client, view).await;
+                self.recoveries.mark(view);
+                plan = repair::plan_repairs(&self.settings, &self.memory, view);
+            }
+        }
+        plan
+    }
+
+    /// Continues a series of transfers in many collections, based on a test write and a query for recoveries that are
+    /// at most one heartbeat old. That query makes every node describe every collection, which costs more than a small
+    /// transfer. Returns `None` if the plan needs new ones.
+    fn plan_more_transfers(&self, view: &mut ClusterView) -> Option<RepairPlan> {
+        let covered = |name| self.recoveries.covers(name, self.settings.fresh);
+        if !self.focus.names()?.iter().all(covered) {
+            return None;
+        }
+        // The query for recoveries only ever follows a committed test write.
+        let unchecked = std::mem::replace(&mut view.commits, Observed::Known(true));
+        self.recoveries.mark(view);
+        let plan = repair::plan_repairs(&self.settings, &self.memory, view);
+        let mut added = plan.actions.iter().map(focus::adds_replica);
+        if added
+            .all(|name| name.is_some_and(|name| self.recoveries.covers(name, self.settings.fresh)))
+        {
+            return Some(plan);
+        }
+        view.commits = unchecked;
+        None
+    }
+
+    /// Reads the cluster. A `recheck` directly follows this iteration's read, so under a focus it reads only the
+    /// collections that are about to change.
     async fn survey(
         &self,
         context: &LeaderContext,
         step: Duration,
+        recheck: bool,
     ) -> Result<(ClusterView, Timers), SurveyError> {
         // The decision to replace a hung task is not rechecked later, so read all collections while a peer is hung.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
@@ -216,7 +262,11 @@ impl Controller {
         let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
         let focus = self.focus.names();
         let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
-        observe_cluster::survey_of(&self.client, context, &self.timers, step, focus).await
+        let reuse = |name: &CollectionName, collection: &Collection| {
+            focus.is_some_and(|names| !names.contains(name))
+                && (recheck || focus::is_stable(collection, &context.peers))
+        };
+        observe_cluster::survey_of(&self.client, context, &self.timers, step, &reuse).await
     }
 
     /// Returns the task that may report itself as not ready because its Qdrant is hung.
@@ -275,8 +325,7 @@ impl Controller {
             tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
         }
         self.extra = Some(extra);
-        let transfers = self.memory.has_transfer();
-        self.sizes.observe(&self.client, &mut view, transfers).await;
+        self.sizes.observe(&self.client, &mut view).await;
         Ok(view)
     }
 

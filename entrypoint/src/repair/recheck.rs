@@ -27,7 +27,7 @@ impl Controller {
         let Some(context) = self.newest(destructive, leadership).await else {
             return;
         };
-        let fresh = self.survey(&context, Duration::ZERO).await;
+        let fresh = self.survey(&context, Duration::ZERO, true).await;
         let mut view = match fresh {
             Ok((view, _)) => view,
             Err(error) => {
@@ -48,11 +48,15 @@ impl Controller {
         if let Some(incomplete) = &self.incomplete {
             incomplete.mark(&mut view);
         }
-        if let Some(extra) = &self.extra {
+        if let Some(extra) = &mut self.extra {
+            if self.focus.names().is_some() {
+                // An extra replica may be dropped only after a full read.
+                extra.interrupted();
+            }
             extra.mark(&mut view);
         }
-        self.sizes.mark(&mut view.service);
-        // This iteration's test write committed a moment ago.
+        self.sizes.mark(&mut view);
+        // A test write has committed: in this iteration, or within a heartbeat if the changes only add replicas.
         view.commits = Observed::Known(true);
         self.carry_out(changes, view, destructive, leadership).await;
     }
@@ -82,6 +86,7 @@ impl Controller {
         {
             observe_cluster::add_peers(&mut view, &context);
             observe_cluster::add_peers(&mut after, &context);
+            self.sizes.mark_disks(&mut after);
             self.mark_backup(&mut after);
             let batch_size = if destructive && first { 1 } else { BATCH_SIZE };
             let mut permitted = Vec::new();
@@ -256,6 +261,7 @@ mod tests {
         };
         let mut controller = Controller::new(
             client,
+            super::super::shard_sizes::tests::prober(1),
             settings,
             RepairMode::Act,
             channel::channel(shared_status()).0,

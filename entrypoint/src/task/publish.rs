@@ -71,6 +71,8 @@ impl Task {
             interval,
             Timestamp::now(),
         ));
+        let replicas = self.qdrant.replicas();
+        alarms.extend(crate::task::alarms::resources(status, replicas));
         steady(&status.raised, alarms)
     }
 
@@ -248,6 +250,7 @@ fn resources(status: &Status) -> NodeResources {
         disk_free: disk.map(|disk| disk.free),
         memory_limit: vitals.memory.and_then(|memory| memory.limit),
         memory_used: vitals.memory.and_then(|memory| memory.anonymous),
+        busy: status.seen.busy,
         alarms: alarms.iter().map(ToString::to_string).collect(),
     }
 }

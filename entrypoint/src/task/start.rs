@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use planner::membership::health::HealthMemory;
 use planner::membership::memory::TaskMemory;
 use planner::records::NodeDetails;
+use qdrant_api::Client;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,7 +17,7 @@ use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::verify::{self};
 use crate::backup::worker::BackupWorker;
 use crate::canary::Canary;
-use crate::platform::vitals::Sampler;
+use crate::platform::vitals::{ClientPressure, Sampler};
 use crate::repair::content::ContentVerifier;
 use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
 use crate::runtime::leader;
@@ -41,22 +42,24 @@ macro_rules! cloning {
 const VITALS_PAUSE: Duration = Duration::from_secs(10);
 
 /// Samples resource usage separately from the reconcile loop, so that a hung file system cannot block the loop.
-async fn sample_vitals(mut sampler: Sampler, shared_status: watch::Sender<SharedStatus>) {
+async fn sample_vitals(
+    mut sampler: Sampler,
+    qdrant: Client,
+    shared_status: watch::Sender<SharedStatus>,
+) {
+    let mut pressure = ClientPressure::new();
     loop {
         crate::platform::heap::trim();
-        let pid = shared_status
-            .borrow()
-            .status
-            .child
-            .get("pid")
-            .and_then(|pid| pid.as_u64());
+        let pid = shared_status.borrow().status.qdrant_pid();
         let (vitals, alarms) = sampler.sample(pid).await;
+        let busy = pressure.observe(vitals.cpu, &qdrant).await;
         // Do not notify the status watchers: the next iteration of the reconcile loop publishes the sample.
         shared_status.send_if_modified(|shared_status| {
             (
                 shared_status.status.vitals,
                 shared_status.status.seen.resource_alarms,
             ) = (vitals, alarms);
+            shared_status.status.seen.busy = busy;
             false
         });
         tokio::time::sleep(VITALS_PAUSE).await;
@@ -112,15 +115,12 @@ impl Task {
         let repair_settings = controller_settings(&config);
         let (leadership_sender, leadership) = watch::channel(None);
         let (client, mode) = (qdrant.client(), config.repair_mode);
+        let prober = observer.prober();
         let controller = leader::spawn(
             &leadership,
-            cloning!(client, repair_settings, shared_status, leadership => Controller::new(client, repair_settings, mode, shared_status, leadership)),
+            cloning!(client, prober, repair_settings, shared_status, leadership => Controller::new(client, prober, repair_settings, mode, shared_status, leadership)),
         );
-        let (records, prober, loss_timeout) = (
-            store_records.second_handle(),
-            observer.prober(),
-            config.loss_timeout,
-        );
+        let (records, loss_timeout) = (store_records.second_handle(), config.loss_timeout);
         let sweeper = leader::spawn(
             &leadership,
             cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
@@ -185,6 +185,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
         });
         let vitals = AbortOnDropHandle::new(tokio::spawn(sample_vitals(
             Sampler::new(&config),
+            qdrant.client().clone(),
             shared_status.clone(),
         )));
         let canary = Canary::new(

@@ -306,12 +306,6 @@ impl ControllerMemory {
         !self.asked.is_empty()
     }
 
-    /// Whether any unfinished action is a transfer.
-    pub fn has_transfer(&self) -> bool {
-        let mut asked = self.asked.iter();
-        asked.any(|asked| asked.action.transfer().is_some())
-    }
-
     /// The controller's transfers that were running when last observed but could not be observed in this iteration.
     pub fn hidden(&self) -> impl Iterator<Item = (&RepairAction, Duration)> {
         let asked = self.asked.iter();

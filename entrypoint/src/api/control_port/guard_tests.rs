@@ -63,6 +63,7 @@ const TABLE: &[(&str, &str, Passes)] = &[
     ("DELETE", "/v1/restores", MANAGE),
     ("GET", "/v1/hello", INTERNAL),
     ("POST", "/v1/digests", INTERNAL),
+    ("POST", "/v1/replica-sizes", INTERNAL),
     ("POST", "/v1/replica-loads", INTERNAL),
     ("GET", "/v1/backups/{*file}", INTERNAL),
     ("GET", "/v1/sets/{*file}", INTERNAL),

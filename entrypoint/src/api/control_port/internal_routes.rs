@@ -13,6 +13,7 @@ use super::Shared;
 use crate::backup::restore::loader::LoadRequest;
 use crate::backup::serve_other_store;
 use crate::repair::content::digest;
+use crate::repair::local_sizes::{self, SizesRequest};
 
 /// The query parameters of `/v1/hello`.
 #[derive(Debug, Deserialize)]
@@ -43,6 +44,22 @@ pub(super) async fn digests(
     match page.await {
         Ok(page) => Json(page).into_response(),
         Err(error) => (StatusCode::BAD_GATEWAY, format!("{error:#}\n")).into_response(),
+    }
+}
+
+pub(super) async fn replica_sizes(
+    State(shared): State<Shared>,
+    Json(request): Json<SizesRequest>,
+) -> Response {
+    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+        return refusal;
+    }
+    let pid = shared.shared_status.borrow().status.qdrant_pid();
+    let storage = shared.backups.monitoring.storage.clone();
+    let measuring = tokio::task::spawn_blocking(move || local_sizes::measure(&storage, pid));
+    match measuring.await.unwrap_or_else(|panic| Err(panic.into())) {
+        Ok(sizes) => Json(sizes).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct Monitoring {
     /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantMetrics,
     pub ports: Ports,
+    /// Qdrant's data directory.
+    pub storage: std::path::PathBuf,
     /// The control port number, which is the same on every task.
     pub control_port: u16,
     /// The TLS configuration, if TLS is enabled.

@@ -15,6 +15,7 @@ use crate::api::grpc_health;
 use crate::backup::restore::loader;
 use crate::backup::{serve_file, serve_other_store};
 use crate::repair::content::digest;
+use crate::repair::local_sizes;
 
 pub(super) struct Route {
     pub method: Method,
@@ -65,6 +66,7 @@ pub(super) fn all() -> Vec<Route> {
 
         get("/v1/hello", Internal, internal_routes::report),
         post(digest::ROUTE, Internal, internal_routes::digests),
+        post(local_sizes::ROUTE, Internal, internal_routes::replica_sizes),
         post(loader::ROUTE, Internal, internal_routes::replica_loads),
         get("/v1/backups/{*file}", Download, internal_routes::backup_file),
         get(serve_file::ROUTE, Download, internal_routes::backup_file),

@@ -72,6 +72,7 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
             http: 6333,
             grpc: 6334,
         },
+        storage: "/dev/null/storage".into(),
         control_port: 1,
         tls: None,
     }

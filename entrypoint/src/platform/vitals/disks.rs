@@ -80,7 +80,7 @@ impl Disks {
         for (place, path, pending) in &mut self.all {
             let running = pending.get_or_insert_with(|| {
                 let path = path.clone();
-                tokio::task::spawn_blocking(move || space(&path))
+                tokio::task::spawn_blocking(move || disk_space(&path))
             });
             if let Ok(answer) = tokio::time::timeout(TIMEOUT, running).await {
                 *pending = None;
@@ -94,7 +94,7 @@ impl Disks {
 }
 
 /// Measures the file system that contains `path`. If `path` does not exist yet, uses its nearest existing ancestor.
-fn space(path: &Path) -> Option<Disk> {
+pub(crate) fn disk_space(path: &Path) -> Option<Disk> {
     let existing = path.ancestors().find(|path| path.exists())?;
     let stat = statvfs(existing).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());

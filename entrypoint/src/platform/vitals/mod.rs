@@ -2,6 +2,7 @@
 
 mod cgroup;
 mod disks;
+mod pressure;
 mod process;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use self::cgroup::Cgroup;
 pub(crate) use self::cgroup::{Cpu, Memory};
 use self::disks::Disks;
-pub(crate) use self::disks::{Disk, Place};
+pub(crate) use self::disks::{Disk, Place, disk_space};
+pub(crate) use self::pressure::ClientPressure;
 pub(crate) use self::process::{Network, Process};
 use crate::config::{Config, StoreUrl};
 use crate::platform::oom::CgroupPaths;
@@ -113,12 +115,12 @@ impl Sampler {
             raise(
                 usage.full,
                 AlarmName::DiskFull,
-                "this task's disk is almost full, and Qdrant rejects writes; delete data, add tasks, or increase the disk size",
+                "this task's disk is almost full, and Qdrant rejects writes; delete data or increase the disk size",
             );
             raise(
                 usage.high && !usage.full,
                 AlarmName::DiskHigh,
-                "this task's disk usage has reached 80 %; increase the disk size or add tasks",
+                "this task's disk usage has reached 80 %; increase the disk size",
             );
             raise(
                 usage.soon && !usage.full,
@@ -134,11 +136,9 @@ impl Sampler {
             high || many_mappings,
             AlarmName::MemoryHigh,
             match high {
-                true => {
-                    "this task's memory usage has reached 80 %; increase its memory or add tasks"
-                }
+                true => "this task's memory usage has reached 80 %; increase its memory",
                 false => {
-                    "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows; use fewer collections or shards, or add tasks"
+                    "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows; use fewer collections or shards"
                 }
             },
         );

@@ -19,7 +19,8 @@ use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster, CollectionPara
 use super::agreed::{Collections, CommittedState};
 use super::clocks::{Running, Timers};
 use super::settled_collections;
-use super::transfer_progress::Sources;
+use super::transfer_progress::{self, Sources};
+use super::unchanged_cluster::Reuse;
 use crate::log::observed;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::runtime::leader::LeaderContext;
@@ -51,16 +52,16 @@ pub(crate) async fn survey(
     timers: &Timers,
     step: Duration,
 ) -> Result<(ClusterView, Timers), SurveyError> {
-    survey_of(client, context, timers, step, None).await
+    survey_of(client, context, timers, step, &|_, _| false).await
 }
 
-/// Like [`survey`], but collections that are outside `focus` and were idle last time are not read again.
+/// Like [`survey`], but collections for which `reuse` holds are taken from the last read.
 pub(crate) async fn survey_of(
     client: &Client,
     context: &LeaderContext,
     timers: &Timers,
     step: Duration,
-    focus: Option<&BTreeSet<CollectionName>>,
+    reuse: &Reuse<'_>,
 ) -> Result<(ClusterView, Timers), SurveyError> {
     let age = context.at.elapsed();
     if age > context.fresh_for {
@@ -77,17 +78,8 @@ pub(crate) async fn survey_of(
             committed
         }
         None => {
-            let unasked = focus.map(|focus| timers.cache.quiet_beside(focus));
-            Arc::new(
-                ask(
-                    client,
-                    &info,
-                    context,
-                    &mut running,
-                    unasked.unwrap_or_default(),
-                )
-                .await?,
-            )
+            let unasked = timers.cache.collections(reuse);
+            Arc::new(ask(client, &info, context, &mut running, unasked).await?)
         }
     };
     let local_peer = PeerId(info.peer_id);
@@ -250,7 +242,6 @@ fn unseen(uri: &str) -> Peer {
         voter: true,
         uri: uri.to_owned(),
         leaving: false,
-        disk: None,
         task: None,
         details: NodeDetails::default(),
     }
@@ -288,9 +279,11 @@ async fn collections(
             false => Ok(BTreeMap::new()),
         }
     };
-    let sources = sources.as_ref();
+    let (sources, before) = (sources.as_ref(), &*timers);
     let clusters = futures::stream::iter(names)
         .map(|name| async move {
+            let inactive = before.longest_inactive(&name.as_str().into());
+            let sources = sources.filter(|_| inactive >= transfer_progress::AFTER);
             let mut cluster = client.collection_cluster(&name).await;
             if let (Some(sources), Ok(cluster)) = (sources, &mut cluster) {
                 sources.ask(&name, cluster).await;
@@ -343,10 +336,15 @@ fn collection(
                 other => ReplicaState::Other(format!("{other:?}")),
             },
             bytes: None,
+            memory: None,
             inactive_for: timers.inactive_for((name.clone(), shard, peer), active),
             missing_data: None,
         };
         shards.entry(shard).or_default().replicas.insert(peer, copy);
+    }
+    for (id, key) in cluster.shard_keys() {
+        let entry = shards.entry(ShardId(id));
+        entry.and_modify(|shard| shard.key = Some(key.to_string()));
     }
     // Qdrant reports the shard count, but does not list shards without replicas. Take the ids of those shards from the
     // recorded losses first (unless the shard key was deleted), and guess the rest.

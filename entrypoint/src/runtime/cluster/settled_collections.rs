@@ -49,6 +49,7 @@ fn collection(settled: SettledCollection) -> Collection {
     let active = Replica {
         state: ReplicaState::Active,
         bytes: None,
+        memory: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     };
@@ -60,7 +61,7 @@ fn collection(settled: SettledCollection) -> Collection {
         (
             ShardId(id),
             Shard {
-                key: None,
+                key: settled.keys.get(&id).map(ToString::to_string),
                 replicas,
             },
         )
@@ -83,6 +84,7 @@ mod tests {
     #[test]
     fn the_bulk_read_matches_the_individual_read() {
         let settled = SettledCollection {
+            keys: Default::default(),
             params: CollectionParams {
                 shard_number: 1,
                 replication_factor: 3,

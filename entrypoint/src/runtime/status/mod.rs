@@ -125,6 +125,11 @@ fn unseen() -> Observed<String> {
 }
 
 impl Status {
+    /// The process id of Qdrant, if it is running.
+    pub(crate) fn qdrant_pid(&self) -> Option<u64> {
+        self.child.get("pid")?.as_u64()
+    }
+
     /// The status before the first iteration of the reconcile loop.
     pub fn starting(service: &str, task: &TaskId, address: IpAddr, uri: &str) -> Self {
         Self {
@@ -185,6 +190,8 @@ impl Status {
 pub struct Seen {
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<Raised>,
+    /// Clients are competing for the task's CPU.
+    pub busy: bool,
     /// The local Qdrant's Raft status; `None` while it does not respond.
     pub raft: Option<Raft>,
     /// The other peers and their liveness; `None` while the local Qdrant cannot list them.

@@ -59,6 +59,15 @@ pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
 }
 
 #[test]
+fn a_shard_has_its_key() {
+    let parsed = surveyed(
+        r#"{"peer_id":1,"shard_count":1,"local_shards":[],"shard_transfers":[],
+            "remote_shards":[{"shard_id":1,"shard_key":7,"peer_id":2,"state":"Active"}]}"#,
+    );
+    assert_eq!(parsed.shards[&ShardId(1)].key.as_deref(), Some("7"));
+}
+
+#[test]
 fn an_unknown_replica_state_is_not_active() {
     let parsed = surveyed(
         r#"{"peer_id":1,"shard_count":2,"local_shards":[
