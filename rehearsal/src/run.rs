@@ -5,6 +5,7 @@ use serde::Serialize;
 use std::panic::AssertUnwindSafe;
 
 use crate::ecs::cut::Cut;
+use crate::ecs::disks;
 use crate::efs::Efs;
 use crate::observe::story::Story;
 use crate::older;
@@ -213,6 +214,12 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         report.outcome = Outcome::Skipped(format!(
             "cannot partition the network on this machine: {why}"
         ));
+        return report;
+    }
+    if setup.env.iter().any(|(name, _)| *name == disks::SIZE)
+        && let Some(why) = disks::cannot_limit()
+    {
+        report.outcome = Outcome::Skipped(format!("cannot limit disks on this machine: {why}"));
         return report;
     }
     if !plan.quiet {

@@ -119,11 +119,12 @@ impl Shared {
 
     /// Starts the process of a task.
     pub(super) async fn execute(self: &Arc<Self>, task: &Arc<Task>) -> Result<()> {
+        let (program, args) = task.command();
         let process = self
             .spawner
             .spawn(Launch {
-                program: task.program.clone(),
-                args: Vec::new(),
+                program,
+                args,
                 env: task.env.clone(),
                 cwd: task.disk.clone(),
                 log: task.log.clone(),

@@ -10,6 +10,7 @@ pub(crate) mod cut;
 pub(crate) mod deployment;
 #[cfg(test)]
 mod deployment_tests;
+pub(crate) mod disks;
 pub(crate) mod health;
 mod launch;
 pub(crate) mod metadata;

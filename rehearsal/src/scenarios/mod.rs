@@ -9,10 +9,12 @@ mod corrupt_backup;
 mod daily_shutdown;
 mod delete_under_writers;
 mod deployments;
+mod disks;
 mod diverged;
 mod dns_faults;
 mod early_writes;
 mod first_write;
+mod grow;
 mod increments;
 mod insert_during_snapshot;
 mod interface;
@@ -40,6 +42,7 @@ mod s3;
 mod scale_6_9_6;
 mod scale_to_zero;
 mod scheduled_backups;
+mod shard_default;
 mod shard_keys;
 mod shared_snapshots;
 mod slow_peer;
@@ -164,6 +167,8 @@ pub(crate) const ALL: &[&Scenario] = &[
     &slow_peer::SCENARIO,
     &watched::SCENARIO,
     &scale_6_9_6::SCENARIO,
+    &grow::SCENARIO,
+    &shard_default::SCENARIO,
     &rebalance_zones::SCENARIO,
     &rollouts::ROLLOUT,
     &balancer::SCENARIO,
@@ -178,6 +183,9 @@ pub(crate) const ALL: &[&Scenario] = &[
     &scale_to_zero::SCENARIO,
     &thousand::SCENARIO,
     &collections_uneven::SCENARIO,
+    &disks::TIGHT_DISKS,
+    &disks::SMALLER_DISK,
+    &disks::UNEVEN_SIZES,
     &shard_keys::SCENARIO,
     &records_swept::SCENARIO,
     &scheduled_backups::SCENARIO,

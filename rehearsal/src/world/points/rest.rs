@@ -271,6 +271,21 @@ impl Rest {
         }
     }
 
+    /// Sends any request with a JSON body, and returns the response's `result`.
+    ///
+    /// # Errors
+    /// [`RestError`].
+    pub(crate) async fn request(
+        &self,
+        task: &Task,
+        method: reqwest::Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, RestError> {
+        let request = self.client.request(method, url(task, path)).json(body);
+        self.send(task, request).await
+    }
+
     async fn send(
         &self,
         task: &Task,
