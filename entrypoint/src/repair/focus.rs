@@ -1,35 +1,38 @@
-//! Restricts the controller's reads to the changing collections while it only adds replicas. With many collections,
-//! reading all of them twice per batch of transfers would take longer than the transfers.
+//! Restricts the controller's reads to the collections that it is changing. With many collections, reading all of them
+//! twice per batch would take longer than the changes, and the total would grow with the square of their number.
 //!
-//! A replica is added after a fresh read of its collection's replicas. The replication factor, and transfers that
-//! others started in other collections, may be up to ten seconds old. Every other change requires a fresh read of the
-//! whole cluster.
+//! This applies to changes whose safety depends only on their own collection and on the peers, both of which are read
+//! again: adding a replica, moving one, and dropping one from a dead or stopping peer. The replication factor, and
+//! transfers that others started in other collections, may be up to ten seconds old. Every other change requires a
+//! fresh read of the whole cluster.
 
 use crate::runtime::cluster::settled_collections::FEW;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::cluster_view::{Collection, Peer};
 
 /// How long the controller may read only the changing collections before it must read all collections again.
 const MAX_DURATION: Duration = Duration::from_secs(10);
 
-/// The collections to which replicas were last added, and when the controller began to read only those.
+/// The collections that were last changed, and when the controller began to read only those.
 #[derive(Debug, Default)]
 pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
 
 impl Focus {
-    /// Limits reads to the collections that `changes` add replicas to. `collections` is the cluster's collection count.
+    /// Limits reads to the collections that `changes` affect. `collections` is the cluster's collection count.
     pub(super) fn on(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
-        let added_to = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
-            // A transfer that overwrites an existing replica does not count as adding one.
-            (_, Purpose::Lacks(_)) => None,
-            (RepairAction::Replicate { shard, .. }, _) => Some(shard.collection.clone()),
-            _ => None,
+        let affected = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
+            (RepairAction::DropReplica { shard, .. }, Purpose::HolderDead | Purpose::Ending) => {
+                Some(shard.collection.clone())
+            }
+            _ => adds_replica(planned).cloned(),
         };
-        let names: Option<_> = changes.iter().map(added_to).collect();
+        let names: Option<_> = changes.iter().map(affected).collect();
         let since = self.0.take().map_or(now, |(_, since)| since);
         self.0 = names.filter(|_| collections > FEW).zip(Some(since));
     }
@@ -47,53 +50,126 @@ impl Focus {
     }
 }
 
+/// Returns the collection to which `planned` adds a replica. A move counts, because Qdrant removes the source only once
+/// the target is Active. A transfer that overwrites an Active replica does not.
+pub(super) fn adds_replica(planned: &PlannedAction) -> Option<&CollectionName> {
+    let (shard, ..) = planned.action.transfer()?;
+    (!matches!(planned.purpose, Purpose::Lacks(_))).then_some(&shard.collection)
+}
+
+/// Whether only the controller changes the collection's replicas: no transfer is running, and Qdrant has no replica
+/// that it could recover.
+pub(super) fn is_stable(collection: &Collection, peers: &BTreeMap<PeerId, Peer>) -> bool {
+    let is_dead = |peer| peers.get(peer).is_some_and(|peer| peer.liveness.is_dead());
+    let mut replicas = collection.shards.values().flat_map(|shard| &shard.replicas);
+    collection.transfers.is_empty()
+        && replicas.all(|(peer, replica)| replica.is_active() || is_dead(peer))
+}
+
 #[cfg(test)]
 mod tests {
-    use planner::ids::PeerId;
     use planner::names::{ShardId, ShardRef};
+    use planner::repair::liveness::{DeathWitness, Liveness};
+    use planner::repair::missing_writes::MissingData;
 
+    use super::super::compare_copies::tests::leader_context;
     use super::*;
+    use crate::runtime::cluster::observe_cluster::tests::surveyed;
 
-    fn copy_and_move() -> [PlannedAction; 2] {
-        let shard = ShardRef {
+    fn shard() -> ShardRef {
+        ShardRef {
             collection: "c".into(),
             shard: ShardId(0),
+        }
+    }
+
+    fn replicate(purpose: Purpose) -> PlannedAction {
+        let action = RepairAction::Replicate {
+            shard: shard(),
+            from: PeerId(1),
+            to: PeerId(2),
         };
-        let (from, to) = (PeerId(1), PeerId(2));
-        [
-            RepairAction::Replicate {
-                shard: shard.clone(),
-                from,
-                to,
-            },
-            RepairAction::MoveReplica { shard, from, to },
-        ]
-        .map(|action| PlannedAction {
-            action,
-            purpose: Purpose::OneLivingCopy,
-        })
+        PlannedAction { action, purpose }
     }
 
     #[test]
-    fn any_change_other_than_adding_a_replica_needs_a_full_read() {
-        let (mut focus, changes) = (Focus::default(), copy_and_move());
-        focus.on(&changes[..1], FEW, Instant::now());
-        assert_eq!(focus.names(), None);
-        focus.on(&changes[..1], FEW + 1, Instant::now());
-        assert_eq!(focus.names(), Some(&["c".into()].into()));
-        focus.on(&changes, FEW + 1, Instant::now());
-        assert_eq!(focus.names(), None);
+    fn a_change_that_depends_on_more_than_its_collection_needs_a_full_read() {
+        let (from, to) = (PeerId(1), PeerId(2));
+        let planned = |action, purpose| PlannedAction { action, purpose };
+        let drop = || RepairAction::DropReplica {
+            shard: shard(),
+            peer: from,
+        };
+        let relocate = RepairAction::MoveReplica {
+            shard: shard(),
+            from,
+            to,
+        };
+        for (change, focused) in [
+            (planned(relocate, Purpose::Leaving), true),
+            (planned(drop(), Purpose::HolderDead), true),
+            (planned(drop(), Purpose::Ending), true),
+            (planned(drop(), Purpose::Leaving), false),
+            (planned(drop(), Purpose::OneTooMany), false),
+            (
+                planned(RepairAction::RemovePeer { peer: from }, Purpose::PeerDead),
+                false,
+            ),
+            (replicate(Purpose::Lacks(MissingData::Writes)), false),
+        ] {
+            let (mut focus, changes) = (
+                Focus::default(),
+                [replicate(Purpose::OneLivingCopy), change],
+            );
+            focus.on(&changes[..1], FEW, Instant::now());
+            assert_eq!(focus.names(), None);
+            focus.on(&changes[..1], FEW + 1, Instant::now());
+            assert_eq!(focus.names(), Some(&["c".into()].into()));
+            focus.on(&changes, FEW + 1, Instant::now());
+            assert_eq!(focus.names().is_some(), focused, "{}", changes[1]);
+        }
+    }
+
+    #[test]
+    fn a_collection_that_qdrant_may_change_is_not_stable() {
+        let alive = leader_context().local_peer;
+        let liveness = Liveness::Dead {
+            witnesses: [DeathWitness::NotInDns].into(),
+            lasted: Duration::ZERO,
+        };
+        let dead = Peer {
+            liveness,
+            ..alive.clone()
+        };
+        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
+        for (state, transfers, peer, stable) in [
+            ("Active", "", &alive, true),
+            ("Dead", "", &alive, false),
+            ("Dead", "", &dead, true),
+            ("Active", transfer, &alive, false),
+        ] {
+            let collection = surveyed(&format!(
+                r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],"local_shards":[],
+                "remote_shards":[{{"shard_id":0,"peer_id":2,"state":"{state}"}}]}}"#
+            ));
+            let peers = [(PeerId(2), peer.clone())].into();
+            assert_eq!(
+                is_stable(&collection, &peers),
+                stable,
+                "{state} {transfers}"
+            );
+        }
     }
 
     #[test]
     fn the_focus_ends_when_idle_and_further_replicas_do_not_extend_it() {
         let (mut focus, began) = (Focus::default(), Instant::now());
         for now in [began, began + MAX_DURATION] {
-            focus.on(&copy_and_move()[..1], FEW + 1, now);
+            focus.on(&[replicate(Purpose::OneLivingCopy)], FEW + 1, now);
             assert!(!focus.should_end(now, true));
         }
         assert!(focus.should_end(began + MAX_DURATION + Duration::from_secs(1), true));
-        focus.on(&copy_and_move()[..1], FEW + 1, began);
+        focus.on(&[replicate(Purpose::OneLivingCopy)], FEW + 1, began);
         assert!(focus.should_end(began, false));
         assert_eq!(focus.names(), None);
     }

@@ -4,7 +4,8 @@
 //! recovery fails on a shard that is being transferred. Raft does not know about a recovery, so every node is queried
 //! before the controller changes a replica.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use planner::ids::PeerId;
@@ -15,15 +16,20 @@ use qdrant_api::Client;
 use crate::platform::discovery::host_of;
 use crate::qdrant::other_qdrant;
 
-/// The number of running recoveries per collection, as each peer last reported it.
+/// The result of the last query for recoveries.
 #[derive(Debug, Default)]
-pub(super) struct UserRecoveries(BTreeMap<PeerId, BTreeMap<CollectionName, usize>>);
+pub(super) struct UserRecoveries {
+    /// The number of running recoveries per collection, as each peer last reported it.
+    running: BTreeMap<PeerId, BTreeMap<CollectionName, usize>>,
+    /// When the query ended, and the collections that existed when it began.
+    asked: Option<(Instant, BTreeSet<CollectionName>)>,
+}
 
 impl UserRecoveries {
     /// Queries every live peer for running recoveries. If a query fails, the peer's previous result is kept, because
     /// repairs must not depend on telemetry. `client` connects to the local Qdrant.
     pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
-        self.0.retain(|peer, _| view.alive(*peer));
+        self.running.retain(|peer, _| view.alive(*peer));
         let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));
         let answers = serving.map(|(peer, state)| async move {
             let qdrant = match host_of(&state.uri) {
@@ -39,7 +45,10 @@ impl UserRecoveries {
                 Ok(running) => {
                     let running = running.into_iter();
                     let running = running.map(|(name, count)| (CollectionName(name), count));
-                    self.0.insert(peer, running.collect());
+                    // A snapshot transfer counts as a recovery on its target. Its count must not outlive it.
+                    let running =
+                        running.filter(|(name, count)| *count > incoming(view, name, peer));
+                    self.running.insert(peer, running.collect());
                 }
                 Err(why) => {
                     tracing::debug!(
@@ -48,14 +57,87 @@ impl UserRecoveries {
                 }
             }
         }
+        let names = view.known().map(|(name, _)| name.clone());
+        self.asked = Some((Instant::now(), names.collect()));
+    }
+
+    /// Whether the last query is at most `max_age` old and covered this collection.
+    pub(super) fn covers(&self, name: &CollectionName, max_age: Duration) -> bool {
+        let asked = self.asked.as_ref();
+        asked.is_some_and(|(at, names)| at.elapsed() <= max_age && names.contains(name))
     }
 
     /// Marks the collections with running recoveries in `view`.
     pub(super) fn mark(&self, view: &mut ClusterView) {
-        for (peer, running) in &self.0 {
+        for (peer, running) in &self.running {
             for (name, count) in running {
                 view.mark_recoveries(name, *peer, *count);
             }
         }
+    }
+}
+
+fn incoming(view: &ClusterView, name: &CollectionName, peer: PeerId) -> usize {
+    let transfers = view
+        .collection(name)
+        .into_iter()
+        .flat_map(|it| &it.transfers);
+    transfers.filter(|transfer| transfer.to == peer).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use planner::observed::Observed;
+    use serde_json::json;
+
+    use super::*;
+    use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn cluster(transfers: &str) -> ClusterView {
+        let collection = surveyed(&format!(
+            r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],"local_shards":[],"remote_shards":[]}}"#
+        ));
+        view(Observed::Known(
+            [("c".into(), Observed::Known(collection))].into(),
+        ))
+    }
+
+    /// Queries a Qdrant that reports one running recovery of the collection.
+    async fn observed(view: &ClusterView) -> UserRecoveries {
+        let snapshots = json!([{"id": "c", "running_snapshot_recovery": 1}]);
+        let collections = json!({"number_of_collections": 1, "snapshots": snapshots});
+        let answer = axum::Json(
+            json!({"result": {"collections": collections}, "status": "ok", "time": 0.0}),
+        );
+        let qdrant = axum::Router::new().fallback(move || std::future::ready(answer.clone()));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let base = listener.local_addr().unwrap().try_into().unwrap();
+        tokio::spawn(async move { axum::serve(listener, qdrant).await });
+        let mut recoveries = UserRecoveries::default();
+        recoveries
+            .observe(&Client::new(base, None, MINUTE).unwrap(), view)
+            .await;
+        recoveries
+    }
+
+    #[tokio::test]
+    async fn a_finished_transfer_is_not_taken_for_a_recovery_by_a_user() {
+        let transfer = r#"{"shard_id":0,"from":2,"to":1,"sync":true}"#;
+        for (transfers, by_user) in [("", true), (transfer, false)] {
+            let mut later = cluster("");
+            observed(&cluster(transfers)).await.mark(&mut later);
+            assert_eq!(later.collection(&"c".into()).unwrap().resharding, by_user);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_query_covers_no_new_collection_and_expires() {
+        assert!(!UserRecoveries::default().covers(&"c".into(), MINUTE));
+        let recoveries = observed(&cluster("")).await;
+        assert!(recoveries.covers(&"c".into(), MINUTE));
+        assert!(!recoveries.covers(&"new".into(), MINUTE));
+        assert!(!recoveries.covers(&"c".into(), Duration::ZERO));
     }
 }

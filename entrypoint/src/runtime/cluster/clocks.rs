@@ -59,6 +59,19 @@ impl Running<'_> {
         lasted
     }
 
+    /// Returns the longest time for which a replica of the collection had been inactive at the previous read.
+    pub(crate) fn longest_inactive(&self, name: &CollectionName) -> Duration {
+        let from = self
+            .before
+            .inactive_for
+            .range((name.clone(), ShardId(0), PeerId(0))..);
+        let replicas = from.take_while(|((of, ..), _)| of == name);
+        replicas
+            .map(|(_, lasted)| *lasted)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Returns how long this transfer has made no progress. Qdrant reports progress only on the source and the target;
     /// a transfer with unknown progress never counts as stalled.
     pub(crate) fn stalled(&mut self, key: TransferKey, comment: Option<&str>) -> Duration {
@@ -161,6 +174,8 @@ mod tests {
             timers = running.end();
         }
         let mut running = timers.run(SECOND);
+        let longest = ["b", "c", "d"].map(|name| running.longest_inactive(&name.into()).as_secs());
+        assert_eq!(longest, [0, 2, 0]);
         assert_eq!(running.inactive_for(copy(), true), Duration::ZERO);
         assert_eq!(
             running.stalled(transfer(), Some("Transferring (6/9), started 3s ago")),

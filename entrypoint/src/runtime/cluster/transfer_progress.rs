@@ -2,6 +2,7 @@
 //! otherwise never notice a stalled transfer between two other peers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::repair::liveness::Liveness;
@@ -9,6 +10,9 @@ use qdrant_api::{Client, ClusterInfo, CollectionCluster};
 
 use crate::qdrant::other_qdrant::qdrant_of;
 use crate::runtime::leader::LeaderContext;
+
+/// How long a transfer's target must have been inactive before the source is queried. Most transfers end sooner.
+pub(super) const AFTER: Duration = Duration::from_secs(2);
 
 /// The peers that can be queried for transfer progress.
 pub(crate) struct Sources<'a> {

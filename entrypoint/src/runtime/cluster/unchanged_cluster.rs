@@ -3,7 +3,6 @@
 //! Apart from transfer progress, the cached state is only what Raft has applied. That state cannot change while the
 //! commit index is the same and no operation is pending.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,9 @@ const BUSY_TTL: Duration = Duration::from_secs(2);
 
 /// The peer id, term and commit index from a `/cluster` response.
 type Index = (u64, u64, u64);
+
+/// Decides whether a collection's state from the last read may be used instead of reading it again.
+pub(crate) type Reuse<'a> = dyn Fn(&CollectionName, &Collection) -> bool + Sync + 'a;
 
 /// The cached state, valid until Raft applies another entry.
 #[derive(Clone, Debug, Default)]
@@ -41,14 +43,14 @@ impl UnchangedCluster {
         self.committed.clone().filter(|_| fresh && same)
     }
 
-    /// Returns the collections that were idle when the cluster was last read, except those in `focus`.
-    pub(crate) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
+    /// Returns the collections of the last read for which `reuse` holds.
+    pub(crate) fn collections(&self, reuse: &Reuse<'_>) -> Collections {
         let all = self
             .committed
             .iter()
-            .filter_map(|committed| committed.collections.known())
-            .flatten();
-        all.filter(|(name, collection)| is_quiet(collection) && !focus.contains(*name))
+            .filter_map(|committed| committed.collections.known());
+        all.flatten()
+            .filter(|(name, collection)| collection.known().is_some_and(|it| reuse(name, it)))
             .map(|(name, collection)| (name.clone(), collection.clone()))
             .collect()
     }
@@ -177,18 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn only_idle_collections_outside_the_focus_are_skipped() {
-        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
-        for (state, transfers, focus, unasked) in [
-            ("Active", "", "other", 1),
-            ("Active", "", "c", 0),
-            ("Dead", "", "other", 0),
-            ("Active", transfer, "other", 0),
-        ] {
-            let seen = Arc::new(committed(state, transfers));
-            let cache = UnchangedCluster::default().next(&info(7, 0), SECOND, seen);
-            assert_eq!(cache.quiet_beside(&[focus.into()].into()).len(), unasked);
-        }
+    fn an_unreadable_collection_is_never_reused() {
+        let reused = |committed| {
+            let cache = UnchangedCluster::default().next(&info(7, 0), SECOND, Arc::new(committed));
+            [true, false].map(|reuse| cache.collections(&move |_, _| reuse).len())
+        };
+        assert_eq!(reused(committed("Active", "")), [1, 0]);
+        let unread = BTreeMap::from([("c".into(), Observed::Unknown("timed out".to_owned()))]);
+        let unread = CommittedState {
+            collections: Observed::Known(unread),
+            ..CommittedState::default()
+        };
+        assert_eq!(reused(unread), [0, 0]);
     }
 
     #[test]
