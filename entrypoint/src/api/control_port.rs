@@ -41,11 +41,12 @@ use crate::platform::discovery::waiting_tasks::WaitingTasks;
 use crate::platform::tls::{Port, Tls};
 use crate::runtime::status::SharedStatus;
 
-/// State shared by all handlers.
-#[derive(Clone)]
-struct Shared {
+/// State shared by all handlers. The router clones it several times for each request, health checks included.
+type Shared = Arc<Handles>;
+
+struct Handles {
     shared_status: watch::Receiver<SharedStatus>,
-    keys: Arc<[Secret]>,
+    keys: Vec<Secret>,
     liveness_timeout: Duration,
     /// The client for the local Qdrant.
     qdrant: Client,
@@ -53,7 +54,7 @@ struct Shared {
     backups: BackupHandles,
     /// Forwards requests to the leader's control port.
     wire: Wire,
-    rates: Arc<Rates>,
+    rates: Rates,
 }
 
 /// Handles to the subsystems behind the backup, restore and monitoring routes.
@@ -94,17 +95,17 @@ pub(crate) async fn serve(
         http2: false,
     };
     let wire = Wire::new(connections, tls.as_ref().and_then(Tls::between_tasks));
-    let shared = Shared {
+    let shared = Handles {
         shared_status,
-        keys: keys.into(),
+        keys,
         liveness_timeout,
         qdrant,
         waiting_tasks,
         backups,
         wire: wire.map_err(std::io::Error::other)?,
-        rates: Arc::default(),
+        rates: Rates::default(),
     };
-    let service = routes::router(shared).into_make_service_with_connect_info::<SocketAddr>();
+    let service = routes::router(shared.into()).into_make_service_with_connect_info::<SocketAddr>();
     match tls.as_ref().and_then(Tls::server) {
         // axum provides the peer address of a custom listener only through `tap_io`.
         Some(tls) => axum::serve(Port::new(listener, tls)?.tap_io(|_| ()), service).await,
