@@ -23,7 +23,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many`, `bench-verification`, `bench-reads`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-reads`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -54,7 +54,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub repeat: u16,
     /// How many tasks `kill-any` kills [default: 3] and `thousand` replaces [default: 12]; how many
-    /// collections `random-collections` has [default: 20] and `bench-many` [default: 300]
+    /// collections `random-collections` has [default: 20], `bench-many` [default: 300] and `bench-idle` [default: 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=3000))]
     pub times: Option<u16>,
     /// Number of faults that `chaos` injects
@@ -63,10 +63,11 @@ pub(crate) struct Args {
     /// Restrict `chaos` to faults whose name contains this text: `Deploy`, `Frozen`, `Leader`
     #[arg(long = "fault", value_name = "TEXT")]
     pub fault_filter: Option<String>,
-    /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`
+    /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`; the length of a window
+    /// at rest in `bench-idle` and `bench-rollout`
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
-    /// Write requests a second, instead of the scenario's own rate
+    /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout`
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: Option<u32>,
     /// Qdrant binary, or `standin` [default: $QDRANT_BIN, else standin]
@@ -93,7 +94,7 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-verification` and `bench-large`
+    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-verification`, `bench-rollout` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Vector dimensions of those points
@@ -213,8 +214,17 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
             return bench::backup::slow_store::main(&plan, runs, args.points, args.dim.into())
                 .await;
         }
-        "bench-many" => {
-            return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;
+        name if name.starts_with("bench-many") => {
+            let case = name.trim_start_matches("bench-many");
+            return bench::many::main(&plan, case, tasks, runs).await;
+        }
+        "bench-idle" => return bench::idle::main(&plan, tasks, runs).await,
+        "bench-rollout" => {
+            let amount = bench::backup::Amount {
+                points: args.points,
+                dimensions: args.dim.into(),
+            };
+            return bench::rollout::main(&plan, tasks, runs, amount).await;
         }
         "bench-backup" => return bench::backup::main(&plan, tasks, runs, amount, json).await,
         "bench-restore" => return bench::backup::restore::main(&plan, tasks, runs, amount).await,

@@ -4,10 +4,16 @@
 pub(crate) mod backup;
 pub(crate) mod failover;
 pub(crate) mod form;
+pub(crate) mod idle;
+mod managed;
+mod manual;
 pub(crate) mod many;
 pub(crate) mod ordering;
+mod placement;
 pub(crate) mod raw;
+pub(crate) mod reads;
 pub(crate) mod repair;
+pub(crate) mod rollout;
 pub(crate) mod verification;
 pub(crate) mod writes;
 

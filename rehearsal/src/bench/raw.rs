@@ -57,7 +57,7 @@ impl Drop for Bench<'_> {
 /// Measures how long `size` plain Qdrant nodes take to form a cluster, and how long it takes to replace the last one.
 ///
 /// # Errors
-/// When a Qdrant exits or a step takes longer than a minute.
+/// When a Qdrant exits or a step takes longer than five minutes.
 pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> {
     let mut bench = Bench::new(qdrant, zones)?;
     let begun = Instant::now();
@@ -238,9 +238,9 @@ impl<'a> Bench<'a> {
             .all(|ready| ready)
     }
 
-    /// Polls until the condition `good` is true, for at most a minute.
+    /// Polls until the condition `good` is true, for at most five minutes: a new node creates every collection.
     pub(super) async fn until(&self, what: &str, good: impl AsyncFn(&Self) -> bool) -> Result<()> {
-        let limit = Instant::now() + Duration::from_secs(60);
+        let limit = Instant::now() + Duration::from_secs(300);
         while !good(self).await {
             for node in &self.nodes {
                 if let Some(exit) = node.process.exit() {
@@ -248,7 +248,7 @@ impl<'a> Bench<'a> {
                 }
             }
             if Instant::now() > limit {
-                bail!("raw Qdrant: timed out after a minute waiting for {what}");
+                bail!("raw Qdrant: timed out after five minutes waiting for {what}");
             }
             // Poll at the observer's rate, so that the baseline and the entrypoint are under the same load.
             tokio::time::sleep(timing::LOOK).await;

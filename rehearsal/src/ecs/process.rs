@@ -268,6 +268,11 @@ pub(crate) fn resident_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmRSS:")
 }
 
+/// The part of a process's resident memory that no file backs, in KiB.
+pub(crate) fn anonymous_kib(pid: i32) -> Option<u64> {
+    status_kib(pid, "RssAnon:")
+}
+
 /// Peak resident memory of a process in KiB.
 pub(crate) fn peak_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmHWM:")

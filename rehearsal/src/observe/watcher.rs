@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tokio::sync::watch;
@@ -31,6 +32,8 @@ pub(crate) struct Harm {
     pub lost: bool,
     /// Collections being restored, which may be dropped and recreated.
     pub unpromised: BTreeSet<String>,
+    /// The pause between two samples, if the case asks for one.
+    pub pause: Option<Duration>,
 }
 
 /// Samples replica placement in the background during one run, and checks it against the invariants.
@@ -59,6 +62,9 @@ impl Watcher {
                 tick.tick().await;
                 let tasks = ecs.tasks();
                 let look = copies::look(&client, timeline.now(), &tasks).await;
+                if let Some(pause) = lock(&shared).pause {
+                    tick.reset_after(pause);
+                }
                 // Faults are recorded before they are injected, so a sample never shows an unrecorded fault.
                 let (harmed, least, lost, unpromised) = {
                     let harm = lock(&shared);
@@ -104,6 +110,11 @@ impl Watcher {
             harm,
             _looks: AbortOnDropHandle::new(looks),
         })
+    }
+
+    /// Pauses between samples from now on. A sample costs one request per collection and task.
+    pub(crate) fn slow_down(&self, pause: Duration) {
+        lock(&self.harm).pause = Some(pause);
     }
 
     /// Subscribes to new samples of the replica placement.

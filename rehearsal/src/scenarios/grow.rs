@@ -1,0 +1,160 @@
+//! Checks that the replicas of many small collections move in parallel, end up even and keep all their points.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+
+use super::prelude::*;
+use super::repairing::{self, Points, USUAL};
+use super::rolling::{good, of_revision};
+use crate::direct::{Direct, Weight};
+use crate::observe::ask;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "grow",
+    about: "30 small collections move in parallel when three tasks become six, and when tasks are drained",
+    cases: &[
+        case!("three-to-six", setup, three_to_six),
+        case!("drain", setup, drain),
+    ],
+};
+
+const COLLECTIONS: usize = 30;
+const POINTS: u64 = 20;
+/// The number of concurrent moves that one sample must show. A sample is not atomic, so it can show a few moves that ran
+/// in sequence.
+const AT_ONCE: usize = 6;
+/// Long enough for moves that run one at a time, so that the verdict does not depend on the machine's speed.
+const BOUND: Duration = Duration::from_secs(300);
+
+fn setup(setup: &mut Setup) {
+    super::rolling::setup(setup, 100, 134);
+    (setup.size, setup.at_least) = (3, 3);
+}
+
+async fn three_to_six(world: &World) -> Result<(), Failure> {
+    let points = begin(world).await?;
+    let since = world.timeline.now();
+    world.ecs.scale(6);
+    parallel(
+        world,
+        world.repaired_within("the service was scaled out", since, 6, BOUND),
+    )
+    .await?;
+    end(world, points).await
+}
+
+async fn drain(world: &World) -> Result<(), Failure> {
+    let points = begin(world).await?;
+    let begun = world.rolls("a new revision was rolled out")?;
+    let revision = world.ecs.deploy(good());
+    let steady = world.until("all tasks are replaced", BOUND, |_| world.ecs.steady());
+    parallel(world, async { steady.await.map(drop) }).await?;
+    world.rolled(begun, world.size()).await?;
+    of_revision(world, revision)?;
+    end(world, points).await
+}
+
+fn names() -> impl Iterator<Item = String> {
+    (0..COLLECTIONS).map(|number| format!("c{number}"))
+}
+
+/// Forms the cluster, starts the load on the default collection and creates the small ones.
+async fn begin(world: &World) -> Result<Points, Failure> {
+    let points = repairing::begin(world).await?;
+    // At the usual rate, sampling this many collections would take most of two cores.
+    world.watcher()?.slow_down(Duration::from_secs(2));
+    world.observer.sample_every(timing::CHECK);
+    let (direct, leader, since) = (Direct::new()?, world.leader()?, world.timeline.now());
+    let weight = Weight {
+        dimensions: 4,
+        payload: 0,
+    };
+    for name in names() {
+        world.create(&leader, &name, USUAL).await?;
+        direct
+            .fill(&[leader.address.to_string()], &name, 0..POINTS, weight)
+            .await?;
+    }
+    world
+        .repaired("the collections were created", since, world.size())
+        .await?;
+    Ok(points)
+}
+
+/// Waits for `change`, and checks that several moves ran at once meanwhile.
+async fn parallel(
+    world: &World,
+    change: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let mut most = 0;
+    let count = async {
+        let client = ask::client().context("build the HTTP client")?;
+        loop {
+            most = most.max(moves(&client, &*world.leader()?).await.unwrap_or(0));
+            tokio::time::sleep(timing::LOOK_AT_COPIES).await;
+        }
+    };
+    tokio::select! {
+        done = change => done,
+        failed = count => failed,
+    }?;
+    let detail = format!("up to {most} moves ran at once");
+    world.step(&detail);
+    match most >= AT_ONCE {
+        true => Ok(()),
+        false => Err(Failure::new("replicas move in parallel", detail)),
+    }
+}
+
+/// The number of running moves, or `None` if the task does not respond.
+async fn moves(client: &reqwest::Client, task: &Task) -> Option<usize> {
+    let (host, path) = (task.address.to_string(), "/telemetry?details_level=3");
+    let telemetry = ask::qdrant(client, &host, path, &task.api_key).await?;
+    let collections = telemetry.pointer("/collections/collections")?.as_array()?;
+    let transfers = collections
+        .iter()
+        .filter_map(|it| it.get("transfers")?.as_array());
+    let moves = transfers
+        .flatten()
+        .filter(|it| it.get("sync").is_some_and(|sync| sync == false));
+    Some(moves.count())
+}
+
+/// Checks that every replica has every point, and that all tasks hold the same number of replicas.
+async fn end(world: &World, points: Points) -> Result<(), Failure> {
+    let (direct, mut held) = (Direct::new()?, BTreeMap::new());
+    for name in names() {
+        let mut counts = BTreeMap::<_, Vec<_>>::new();
+        for task in world.ecs.running() {
+            let host = task.address.to_string();
+            let shards = direct.local_shards(&host, &name).await?;
+            *held.entry(task.name()).or_insert(0) += shards.len();
+            for shard in shards {
+                counts
+                    .entry(shard)
+                    .or_default()
+                    .push(direct.count_copy(&host, &name, shard).await?);
+            }
+        }
+        let agreed = |counts: &Vec<u64>| {
+            counts
+                .first()
+                .copied()
+                .filter(|first| *counts == [*first; USUAL.copies])
+        };
+        if counts.values().map(agreed).sum::<Option<u64>>() != Some(POINTS) {
+            return Err(Failure::new(
+                "every replica has every point",
+                format!("{name}: {counts:?}"),
+            ));
+        }
+    }
+    if held.values().min() != held.values().max() {
+        return Err(Failure::new(
+            "the replicas are spread evenly",
+            format!("{held:?}"),
+        ));
+    }
+    repairing::end_unnoticed(world, points).await
+}
