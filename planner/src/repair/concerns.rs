@@ -318,6 +318,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
         | Waiting::LastCopies { .. }
         | Waiting::Replacement { .. }
         | Waiting::BalanceLater { .. }
+        | Waiting::Unsettled(_)
         | Waiting::Backup
         | Waiting::ExtraReplicas { .. }
         | Waiting::Granted(_)

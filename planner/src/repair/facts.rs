@@ -8,7 +8,7 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Collection, Shard};
-use crate::repair::room::Size;
+use crate::repair::room::{Room, Size};
 
 /// The load on a peer that may receive replicas.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct ClusterCounts<'a> {
     /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft. It includes those
     /// that are being moved away.
     pub(crate) on_other_peers: BTreeMap<PeerId, Vec<ShardRef>>,
-    /// A shard of unknown size that is Active on an eligible peer.
+    /// A shard of unknown size that is Active on an eligible peer. It is `None` if no such peer reports its disk.
     pub(crate) unmeasured: Option<(&'a CollectionName, ShardId)>,
 }
 
@@ -57,6 +57,8 @@ impl<'a> ClusterCounts<'a> {
             on_other_peers: BTreeMap::new(),
             unmeasured: None,
         };
+        let mut eligible = view.peers.iter().filter(|(_, member)| member.is_eligible());
+        let has_disks = eligible.any(|(id, member)| Room::of(*id, member).is_measured());
         for (name, collection) in view.known() {
             let spread = facts.spread.entry(name).or_default();
             for (id, shard) in &collection.shards {
@@ -75,7 +77,7 @@ impl<'a> ClusterCounts<'a> {
                             collection: name.clone(),
                             shard: *id,
                         });
-                    } else if size.is_none() && replica.is_active() {
+                    } else if has_disks && size.is_none() && replica.is_active() {
                         facts.unmeasured.get_or_insert((name, *id));
                     }
                 }
@@ -118,6 +120,11 @@ impl<'a> ClusterCounts<'a> {
         let spread = self.spread.get(name);
         spread.and_then(|s| s.get(&peer)).copied().unwrap_or(0)
     }
+}
+
+/// Whether optional moves wait until a shard is measured.
+pub(crate) fn moves_wait_for_sizes(view: &ClusterView) -> bool {
+    ClusterCounts::of(view).unmeasured.is_some()
 }
 
 /// The peers that hold the shard once its moves have finished.

@@ -59,5 +59,6 @@ mod transfer_limits;
 mod workload;
 
 pub use action::PlannedAction;
+pub(crate) use facts::moves_wait_for_sizes;
 pub use hung_task::{hung_task, may_be_unready};
 pub use plan::{RepairPlan, plan_permissions, plan_repairs};

@@ -9,6 +9,7 @@ use crate::repair::action::{PlannedAction, Purpose, RepairAction};
 use crate::repair::cluster_view::{ClusterView, Shard, Transfer};
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{self, Refusal};
+use crate::repair::liveness::Liveness;
 use crate::repair::memory::ControllerMemory;
 use crate::repair::placement::{ReplicaTarget, closest_fit, places};
 use crate::repair::room::{Reserve, Shortfall, Size};
@@ -237,20 +238,31 @@ impl<'a> PlanBuilder<'a> {
         false
     }
 
-    /// Whether optional moves may start: no replica is being repaired, no backup is running, and every size is known
-    /// unless no disk is measured either. Otherwise records the reason for waiting.
+    /// Whether optional moves may start: no replica is being repaired, no backup is running, no peer has just failed,
+    /// and the sizes are known. Otherwise records the reason for waiting.
     pub(crate) fn may_rebalance(&mut self) -> bool {
         if !self.none_running(|transfer| transfer.sync) || !self.no_backup_running() {
             return false;
         }
-        let measured = (self.workload.rooms.iter()).any(|(_, room)| room.is_measured());
-        let Some((name, shard)) = self.facts.unmeasured.filter(|_| measured) else {
-            return true;
+        // Each transfer would wait ten seconds for the failed peer (docs/qdrant.md), in a slot that its repair needs.
+        let failed = self
+            .view
+            .peers
+            .iter()
+            .find(|(_, peer)| match peer.liveness {
+                Liveness::Alive => false,
+                Liveness::Hung { lasted }
+                | Liveness::Unsure { lasted, .. }
+                | Liveness::Dead { lasted, .. } => lasted < self.settings.grace_period,
+            });
+        let why = match (failed, self.facts.unmeasured) {
+            (Some((peer, _)), _) => Waiting::Unsettled(*peer),
+            (None, Some((name, shard))) => Waiting::SizeUnknown(ShardRef {
+                collection: name.clone(),
+                shard,
+            }),
+            (None, None) => return true,
         };
-        let why = Waiting::SizeUnknown(ShardRef {
-            collection: name.clone(),
-            shard,
-        });
         if !self.waiting.contains(&why) {
             self.wait(why);
         }

@@ -96,6 +96,8 @@ pub enum Waiting {
     NoRoom(Shortage),
     /// Zone spreading and rebalancing wait until this shard is measured.
     SizeUnknown(ShardRef),
+    /// Zone spreading and rebalancing wait for up to the grace period until this peer responds or is removed.
+    Unsettled(PeerId),
     /// Replication waits for the replacement task, to avoid creating a replica that would have to move again.
     Replacement {
         /// The under-replicated shard.
@@ -214,6 +216,9 @@ impl fmt::Display for Waiting {
             }
             Self::NoPlace(shard) => write!(f, "no peer can take another replica of {shard}"),
             Self::NoRoom(shortage) => shortage.fmt(f),
+            Self::Unsettled(peer) => {
+                write!(f, "rebalancing waits until peer {peer} responds or is removed")
+            }
             Self::SizeUnknown(shard) => {
                 write!(f, "rebalancing waits until the size of shard {shard} is known")
             }

@@ -143,6 +143,17 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
     assert!(waits_for_moves(&view, large, just_now));
     assert!(!waits_for_moves(&view, 1 << 20, just_now));
     assert!(!waits_for_moves(&view, large, Duration::from_secs(60)));
+
+    let mut view = cluster();
+    for peer in view.peers.values_mut() {
+        let resources = &mut peer.details.resources;
+        (resources.disk_size, resources.disk_free) = (Some(large), Some(large));
+    }
+    assert!(!waits_for_moves(&view, large, just_now));
+    for shard in collection(&mut view, "notes").shards.values_mut() {
+        shard.replicas.values_mut().for_each(|it| it.bytes = None);
+    }
+    assert!(waits_for_moves(&view, large, just_now));
 }
 
 #[test]

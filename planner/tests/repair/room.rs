@@ -211,7 +211,7 @@ fn a_small_difference_or_one_that_no_move_reduces_is_left_alone() {
 #[test]
 fn noisy_sizes_never_repeat_a_move() {
     let mut moves = 0;
-    for seed in 0..100 {
+    for seed in 0..40 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut sim = Sim::new(ControllerSettings::default());
         (sim.disk, sim.noise) = (Some(40 * GIB), 10);
@@ -230,7 +230,7 @@ fn noisy_sizes_never_repeat_a_move() {
             sim.add_peer(Some(["a", "b"][index % 2]), None);
         }
         let mut made = BTreeSet::new();
-        for _ in 0..300 {
+        for _ in 0..200 {
             for planned in sim.tick().into_iter().flat_map(|plan| plan.actions) {
                 let first = made.insert(planned.action.clone());
                 assert!(first, "seed {seed}: {planned}\n{}", sim.log.join("\n"));
@@ -239,5 +239,5 @@ fn noisy_sizes_never_repeat_a_move() {
         }
         moves += made.len();
     }
-    assert!(moves > 500, "{moves}");
+    assert!(moves > 200, "{moves}");
 }

@@ -216,6 +216,7 @@ pub fn resting(sim: &Sim) -> bool {
                 | Waiting::ReadyWaits { .. }
                 | Waiting::Replacement { .. }
                 | Waiting::BalanceLater { .. }
+                | Waiting::Unsettled(_)
                 | Waiting::Surplus { .. }
                 | Waiting::ExtraReplicas { .. }
                 | Waiting::Blocked { .. }

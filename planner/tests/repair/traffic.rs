@@ -7,7 +7,7 @@ use planner::names::ShardId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Shard, Transfer};
 use planner::repair::guard::{Refusal, may_act};
-use planner::repair::liveness::Liveness;
+use planner::repair::liveness::{Liveness, UnsureReason};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
@@ -217,4 +217,15 @@ fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
     assert_eq!(begun(&view, Duration::ZERO), []);
     collection(&mut view).shards.remove(&ShardId(2));
     assert_eq!(begun(&view, Duration::ZERO).len(), 2);
+}
+
+#[test]
+fn optional_moves_wait_for_a_peer_that_has_just_failed_but_not_forever() {
+    let mut view = short(&[(0, &[ONE, TWO, SIX])]);
+    let grace = ControllerSettings::default().grace_period;
+    for (lasted, moves) in [(grace / 2, 0), (grace, 1)] {
+        let why = UnsureReason::NoWitness;
+        live(&mut view, FOUR, Liveness::Unsure { why, lasted });
+        assert_eq!(begun(&view, Duration::ZERO).len(), moves);
+    }
 }

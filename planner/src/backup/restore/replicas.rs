@@ -15,6 +15,7 @@ use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
 use crate::repair::cluster_view::{ClusterView, Collection, Peer};
+use crate::repair::moves_wait_for_sizes;
 
 /// How many collections are restored at a time.
 pub const BATCH: usize = 32;
@@ -81,7 +82,7 @@ pub fn may_resume(
 }
 
 /// Whether a new collection should stay empty for now, although the repair plan made from `planned_from` has no
-/// actions. Repair moves one replica at a time, so during a transfer its plan is empty even if this collection is next.
+/// actions. While moves wait for a transfer or for a shard's size, the plan is empty even if this collection is next.
 /// `largest_file` is the size of the collection's largest backup file, and `since_last_move` is the time since the
 /// placement of its batch last changed.
 pub fn waits_for_moves(
@@ -91,7 +92,7 @@ pub fn waits_for_moves(
 ) -> bool {
     largest_file >= SMALL_FILE_BYTES
         && since_last_move < EMPTY_MOVE_TIMEOUT
-        && planned_from.transfers().next().is_some()
+        && (planned_from.transfers().next().is_some() || moves_wait_for_sizes(planned_from))
 }
 
 /// Whether one of `holders` is dead or removed, so that repair must replace its replicas before the restore continues.
