@@ -110,7 +110,16 @@ mod tests {
         assert_eq!(plan(), Value::Null);
         let (client, settings) = (qdrant().await.0, ControllerSettings::default());
         let leadership = watch::channel(None).1;
-        Controller::new(client, settings, RepairMode::Act, sender, leadership).end();
+        let prober = crate::repair::shard_sizes::tests::prober(1);
+        Controller::new(
+            client,
+            prober,
+            settings,
+            RepairMode::Act,
+            sender,
+            leadership,
+        )
+        .end();
         assert_eq!(plan()["steward"], json!(false));
         assert!(plan()["why"].is_string());
     }
