@@ -29,7 +29,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Prints the p99 of each run, and the ratio of the medians during the update and at rest.
 ///
 /// # Errors
-/// When a search or an update fails.
+/// When an update fails.
 pub(crate) async fn main(
     plan: &Plan,
     tasks: usize,
@@ -102,7 +102,8 @@ impl Load {
         Ok(seconds)
     }
 
-    /// Searches until `what` completes. Returns its result and the p99 in milliseconds.
+    /// Searches until `what` completes. Returns its result and the p99 in milliseconds. A failed search is
+    /// printed, and counts as infinitely slow.
     async fn during<T>(
         &self,
         hosts: &dyn Fn() -> Vec<String>,
@@ -129,8 +130,13 @@ impl Load {
                 anyhow::Ok(due.elapsed().as_secs_f64() * 1000.0)
             });
         };
-        let latencies: Result<Vec<f64>> = searches.join_all().await.into_iter().collect();
-        let mut latencies = latencies?;
+        let latencies = searches.join_all().await.into_iter().map(|latency| {
+            latency.unwrap_or_else(|error| {
+                println!("failed: {error:#}");
+                f64::INFINITY
+            })
+        });
+        let mut latencies: Vec<f64> = latencies.collect();
         latencies.sort_by(f64::total_cmp);
         Ok((done, percentile(&latencies, 99).context("no searches")?))
     }
