@@ -1,11 +1,13 @@
 //! Checks that the replicas of many small collections move in parallel, end up even and keep all their points.
+//!
+//! No client runs meanwhile: on a saturated machine, moves would yield to it and run one at a time.
 
 use std::collections::BTreeMap;
 
 use anyhow::Context;
 
 use super::prelude::*;
-use super::repairing::{self, Points, USUAL};
+use super::repairing::USUAL;
 use super::rolling::{good, of_revision};
 use crate::direct::{Direct, Weight};
 use crate::observe::ask;
@@ -33,7 +35,7 @@ fn setup(setup: &mut Setup) {
 }
 
 async fn three_to_six(world: &World) -> Result<(), Failure> {
-    let points = begin(world).await?;
+    begin(world).await?;
     let since = world.timeline.now();
     world.ecs.scale(6);
     parallel(
@@ -41,27 +43,27 @@ async fn three_to_six(world: &World) -> Result<(), Failure> {
         world.repaired_within("the service was scaled out", since, 6, BOUND),
     )
     .await?;
-    end(world, points).await
+    end(world).await
 }
 
 async fn drain(world: &World) -> Result<(), Failure> {
-    let points = begin(world).await?;
+    begin(world).await?;
     let begun = world.rolls("a new revision was rolled out")?;
     let revision = world.ecs.deploy(good());
     let steady = world.until("all tasks are replaced", BOUND, |_| world.ecs.steady());
     parallel(world, async { steady.await.map(drop) }).await?;
     world.rolled(begun, world.size()).await?;
     of_revision(world, revision)?;
-    end(world, points).await
+    end(world).await
 }
 
 fn names() -> impl Iterator<Item = String> {
     (0..COLLECTIONS).map(|number| format!("c{number}"))
 }
 
-/// Forms the cluster, starts the load on the default collection and creates the small ones.
-async fn begin(world: &World) -> Result<Points, Failure> {
-    let points = repairing::begin(world).await?;
+/// Forms the cluster and creates the collections.
+async fn begin(world: &World) -> Result<(), Failure> {
+    form(world).await?;
     // At the usual rate, sampling this many collections would take most of two cores.
     world.watcher()?.slow_down(Duration::from_secs(2));
     world.observer.sample_every(timing::CHECK);
@@ -79,7 +81,7 @@ async fn begin(world: &World) -> Result<Points, Failure> {
     world
         .repaired("the collections were created", since, world.size())
         .await?;
-    Ok(points)
+    Ok(())
 }
 
 /// Waits for `change`, and checks that several moves ran at once meanwhile.
@@ -122,7 +124,7 @@ async fn moves(client: &reqwest::Client, task: &Task) -> Option<usize> {
 }
 
 /// Checks that every replica has every point, and that all tasks hold the same number of replicas.
-async fn end(world: &World, points: Points) -> Result<(), Failure> {
+async fn end(world: &World) -> Result<(), Failure> {
     let (direct, mut held) = (Direct::new()?, BTreeMap::new());
     for name in names() {
         let mut counts = BTreeMap::<_, Vec<_>>::new();
@@ -156,5 +158,5 @@ async fn end(world: &World, points: Points) -> Result<(), Failure> {
             format!("{held:?}"),
         ));
     }
-    repairing::end_unnoticed(world, points).await
+    Ok(())
 }
