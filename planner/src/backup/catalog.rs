@@ -3,13 +3,12 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::backup::schedule::ScheduledBackups;
 use crate::backup::verify::findings::Findings;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, CollectionEntry, REPOSITORY_FORMAT,
+    BackupManifest, BackupOrigin, BackupScope, CollectionEntry, REPOSITORY_FORMAT,
     VerificationLevel, VerificationRecord,
 };
 use crate::release::is_older;
@@ -226,22 +225,4 @@ pub(super) fn newest_of_all(backups: &[KnownBackup]) -> Option<(BackupId, &Backu
         .filter_map(|backup| Some((backup.id, backup.contents()?)));
     made.filter(|(_, contents)| contents.all)
         .max_by_key(|(id, _)| *id)
-}
-
-/// Collects the scheduled and final backups for the backup schedule. Each item of `plans` is a stored backup plan and
-/// whether that backup has a tombstone. Manual backups are ignored.
-pub fn scheduled_backups<'a>(
-    plans: impl IntoIterator<Item = (&'a BackupPlan, bool)>,
-) -> ScheduledBackups {
-    let mut taken = ScheduledBackups::default();
-    for (plan, tombstoned) in plans {
-        if plan.origin == BackupOrigin::Hand {
-            continue;
-        }
-        match tombstoned {
-            true => drop(taken.given_up.insert(plan.backup)),
-            false => taken.newest = taken.newest.max(Some(plan.backup)),
-        }
-    }
-    taken
 }

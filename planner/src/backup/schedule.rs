@@ -104,8 +104,6 @@ pub struct ScheduleInput {
     pub now: Utc,
     /// The scheduled and final backups in the store.
     pub taken: Observed<ScheduledBackups>,
-    /// The running backup, if any.
-    pub under_way: Option<BackupId>,
     /// Why backups are on hold, if they are.
     pub hold: Option<HoldReason>,
 }
@@ -125,9 +123,6 @@ pub enum HoldReason {
     /// The cluster has no collections. An empty cluster is never backed up, because it may have just lost all its data.
     #[display("there are no collections to back up")]
     Empty,
-    /// Disaster recovery has not finished restoring the data.
-    #[display("a restore is in progress")]
-    Restoring,
     /// An operator has paused the controller, or backups are disabled.
     #[display("backups are paused or disabled")]
     Off,
@@ -182,9 +177,6 @@ pub enum NotDueReason {
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
     Unread(String),
-    /// Another backup is running.
-    #[display("backup {_0} is in progress")]
-    UnderWay(BackupId),
     /// Backups are on hold.
     #[display("{_0}")]
     Hold(HoldReason),
@@ -278,10 +270,7 @@ impl BackupSchedule {
         if self.is_too_late(scheduled_time, input.now) {
             return not_yet(NotDueReason::TooLate { scheduled_time });
         }
-        match input.under_way {
-            Some(backup) => not_yet(NotDueReason::UnderWay(backup)),
-            None => DueBackup::Due(BackupId::at(scheduled_time)),
-        }
+        DueBackup::Due(BackupId::at(scheduled_time))
     }
 
     /// Counts the missed scheduled backups. Counts nothing while the store is unreadable, because another controller

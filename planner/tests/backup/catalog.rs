@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::catalog::{BackupContents, KnownBackup, scheduled_backups};
+use planner::backup::catalog::{BackupContents, KnownBackup};
 use planner::backup::restore::decision::{DecidedRestore, RestoreDecision};
 use planner::backup::restore::deleted_collections::{accepted, deleted, lost};
 use planner::backup::restore::everything::empty;
@@ -10,11 +10,11 @@ use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionIndex;
 use planner::records::backup::{
-    BackupOrigin, CheckedFile, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
+    CheckedFile, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
 };
 
 use crate::sample::{
-    SLOT, at, backup_id, contents, generation, manifest, name, names, planned, seen, standing,
+    SLOT, at, backup_id, contents, generation, manifest, name, names, seen, standing,
 };
 
 fn verification(
@@ -261,25 +261,6 @@ fn deletion_stays_recorded_until_the_collection_is_recreated_or_in_no_backup() {
         "also in the next generation"
     );
     assert!(ended(&backups, 1, &["a", "b"], &[]).is_empty());
-}
-
-#[test]
-fn schedule_ignores_manual_backups() {
-    let mut manual = planned();
-    manual.origin = BackupOrigin::Hand;
-    manual.backup = backup_id("20260228T093300Z");
-    let scheduled_time = planned();
-    let known = scheduled_backups([(&manual, false), (&scheduled_time, false)]);
-    assert_eq!(
-        (known.newest, known.given_up.len()),
-        (Some(backup_id(SLOT)), 0)
-    );
-    let known = scheduled_backups([(&manual, true), (&scheduled_time, true)]);
-    assert_eq!(
-        (known.newest, known.given_up),
-        (None, [backup_id(SLOT)].into())
-    );
-    assert_eq!(scheduled_backups(Vec::new()).newest, None);
 }
 
 #[test]

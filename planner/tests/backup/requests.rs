@@ -125,7 +125,7 @@ fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
         let decision = decide_with(&|input| input.under_way = Some((other, token.clone())));
         assert_eq!(decision, waits(RequestWaits::UnderWay(other)));
     }
-    for hold in [HoldReason::Off, HoldReason::Restoring, HoldReason::Empty] {
+    for hold in [HoldReason::Off, HoldReason::Empty] {
         let decision = decide_with(&|input| input.hold = Some(hold));
         assert_eq!(decision, waits(RequestWaits::Hold(hold)));
     }
@@ -186,7 +186,6 @@ fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
             newest: Some(backup_id(SLOT)),
             ..ScheduledBackups::default()
         }),
-        under_way: None,
         hold: None,
     };
     let mut clock = BackupSchedule::new(Interval::default(), at("2026-02-28T09:15:00Z"));

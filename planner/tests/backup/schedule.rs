@@ -19,7 +19,6 @@ fn input(now: &str, newest: Option<&str>) -> ScheduleInput {
     ScheduleInput {
         now: at(now),
         taken: known(newest.map(backup_id)),
-        under_way: None,
         hold: None,
     }
 }
@@ -133,20 +132,15 @@ fn missed_backups_are_counted_and_not_caught_up() {
 #[test]
 fn scheduled_time_that_passes_during_a_running_backup_is_missed() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut busy = input("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
-    busy.under_way = Some(backup_id("20260228T090000Z"));
-    assert_eq!(
-        why(&clock.tick(&busy)),
-        NotDueReason::UnderWay(backup_id("20260228T090000Z"))
-    );
+    // The scheduler does not check the schedule while a backup runs.
     let done = clock.tick(&input("2026-02-28T09:15:40Z", Some("20260228T090000Z")));
     assert_eq!(
         due(&done),
         Some(backup_id("20260228T091500Z")),
         "it was done in time"
     );
-    busy.now = at("2026-02-28T09:16:01Z");
-    assert_eq!(clock.tick(&busy).missed, 1);
+    let late = input("2026-02-28T09:16:01Z", Some("20260228T090000Z"));
+    assert_eq!(clock.tick(&late).missed, 1);
 }
 
 #[test]
@@ -166,7 +160,7 @@ fn unreadable_store_starts_no_backup_and_counts_no_miss() {
 
 #[test]
 fn scheduled_times_during_a_hold_are_not_missed() {
-    for hold in [HoldReason::Empty, HoldReason::Restoring, HoldReason::Off] {
+    for hold in [HoldReason::Empty, HoldReason::Off] {
         let mut clock = clock("2026-02-28T09:00:00Z");
         let mut held = input("2026-02-28T11:02:00Z", None);
         held.hold = Some(hold);
@@ -323,7 +317,6 @@ proptest! {
             let input = ScheduleInput {
                 now: moment,
                 taken: known(newest),
-                under_way: None,
                 hold: None,
             };
             match clock.tick(&input).verdict {
@@ -356,7 +349,6 @@ proptest! {
             let input = ScheduleInput {
                 now: moment,
                 taken: known(newest),
-                under_way: None,
                 hold: None,
             };
             let tick = clock.tick(&input);
@@ -372,7 +364,6 @@ proptest! {
         let input = ScheduleInput {
             now: settled,
             taken: known(newest),
-            under_way: None,
             hold: None,
         };
         missed += clock.tick(&input).missed;

@@ -259,9 +259,7 @@ impl BackupScheduler {
         };
         let tick = state.clock.tick(&ScheduleInput {
             now,
-            // Few platforms report the clock status in the task metadata, so it is not read.
             taken: catalog.taken(),
-            under_way: None,
             hold,
         });
         self.missed = self.missed.saturating_add(tick.missed);
