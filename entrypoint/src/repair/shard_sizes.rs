@@ -36,7 +36,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Task(PeerId),
-    /// Qdrant's estimates, for the replicas on tasks of older images.
+    /// Qdrant's estimates, for the replicas on tasks without a measurement.
     Telemetry,
 }
 
@@ -85,7 +85,9 @@ pub(crate) struct Sizes {
     running: JoinSet<(Source, Duration, Result<Reply>)>,
     requests: BTreeMap<Source, Request>,
     measured: BTreeMap<PeerId, Measurement>,
-    unsupported: BTreeSet<PeerId>,
+    /// Tasks that run an older image, or whose every request has failed. Their replicas get an estimated size, because
+    /// the planner would count one without a size on top of the reported usage.
+    unmeasured: BTreeSet<PeerId>,
     estimates: ShardBytes,
 }
 
@@ -96,7 +98,7 @@ impl Sizes {
             running: JoinSet::new(),
             requests: BTreeMap::new(),
             measured: BTreeMap::new(),
-            unsupported: BTreeSet::new(),
+            unmeasured: BTreeSet::new(),
             estimates: ShardBytes::new(),
         }
     }
@@ -108,7 +110,7 @@ impl Sizes {
         }
         let listed = |peer: &PeerId| view.peers.contains_key(peer);
         self.measured.retain(|peer, _| listed(peer));
-        self.unsupported.retain(listed);
+        self.unmeasured.retain(listed);
         self.requests
             .retain(|source, _| !matches!(source, Source::Task(peer) if !listed(peer)));
         self.request_outdated(client, view);
@@ -149,7 +151,7 @@ impl Sizes {
                 for (peer, replica) in &mut shard.replicas {
                     if replica.is_active() {
                         replica.memory = memory;
-                        if self.unsupported.contains(peer) {
+                        if self.unmeasured.contains(peer) {
                             replica.bytes = largest.or_else(|| self.estimate(name, *id));
                         }
                     }
@@ -220,7 +222,7 @@ impl Sizes {
     }
 
     fn request_telemetry(&mut self, client: &Client) {
-        if self.unsupported.is_empty() {
+        if self.unmeasured.is_empty() {
             self.estimates.clear();
         } else if self.is_due(Source::Telemetry, &Basis::default(), TELEMETRY_TTL) {
             let client = client.with_timeout(REQUEST_TIMEOUT);
@@ -276,15 +278,22 @@ impl Sizes {
         }
         match reply {
             Ok(Reply::Measured(peer, measurement)) => {
-                self.unsupported.remove(&peer);
+                self.unmeasured.remove(&peer);
                 self.measured.insert(peer, measurement);
             }
             Ok(Reply::Unsupported(peer)) => {
                 self.measured.remove(&peer);
-                self.unsupported.insert(peer);
+                self.unmeasured.insert(peer);
             }
             Ok(Reply::Estimated(estimates)) => self.estimates = estimates,
-            Err(error) => tracing::debug!("Cannot read replica sizes from {source:?}: {error:#}"),
+            Err(error) => {
+                tracing::debug!("Cannot read replica sizes from {source:?}: {error:#}");
+                if let Source::Task(peer) = source
+                    && !self.measured.contains_key(&peer)
+                {
+                    self.unmeasured.insert(peer);
+                }
+            }
         }
     }
 }

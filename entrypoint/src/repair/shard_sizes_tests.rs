@@ -170,3 +170,14 @@ async fn a_replica_on_an_older_task_has_the_size_of_another_replica_or_from_tele
         [Some(77), None, Some(1000)]
     );
 }
+
+#[tokio::test]
+async fn a_replica_on_a_task_that_never_responded_has_the_size_of_another_until_it_does() {
+    let mut fixture = Fixture::new().await;
+    fixture.finish_transfer();
+    fixture.respond(2, StatusCode::INTERNAL_SERVER_ERROR, Value::Null);
+    assert_eq!(seen(&fixture.observe().await, 2), [300, 60, 1000].map(Some));
+    let sizes = json!({"replicas": {"c": {"0": 290}}, "disk_free": 710, "memory": 50});
+    fixture.respond(2, StatusCode::OK, sizes);
+    assert_eq!(seen(&fixture.refresh().await, 2), [290, 50, 710].map(Some));
+}

@@ -10,7 +10,6 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::{DrainOrder, DrainReason, Grant};
 use crate::repair::missing_writes::MissingData;
-use crate::repair::shortage::Resource;
 
 /// One change to the cluster. Each has a precondition in [`crate::repair::guard`] that is checked again just before
 /// execution. Each is safe to retry, because Qdrant harmlessly rejects a change that is already applied.
@@ -165,8 +164,8 @@ pub enum Purpose {
     EvenCollection(u32, u32),
     /// The peers' total replica counts are uneven. Holds the counts on the source and the target peer.
     EvenCount(u32, u32),
-    /// The source peer's replicas need much more of this resource than the target's.
-    EvenSize(Resource),
+    /// The source peer's replicas need much more disk space than the target's.
+    EvenSize,
     /// The collection's replication factor, given here, is below the one configured for the service.
     FactorTooLow(u32),
     /// A new peer can join safely: even if it fails, the peers that hold data or are ready still form a quorum.
@@ -361,7 +360,7 @@ impl fmt::Display for Purpose {
                 write!(f, "rebalancing: the source has {from} replicas of the collection, the target {to}")
             }
             Self::EvenCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
-            Self::EvenSize(resource) => write!(f, "rebalancing: the source uses more {resource} than the target"),
+            Self::EvenSize => write!(f, "rebalancing: the source uses more disk space than the target"),
             Self::FactorTooLow(factor) => write!(f, "currently {factor}"),
             Self::Carried { settled, listed } => {
                 write!(f, "{settled} of {listed} peers hold data or are ready")

@@ -72,7 +72,7 @@ pub struct Measure {
     pub leaving: u64,
     /// The sum of squared replica counts, per shard and zone.
     crowding: u64,
-    /// The sum of the peers' squared excess loads of disk and memory.
+    /// The sum of the peers' squared excess disk loads.
     uneven_sizes: u128,
     /// The sum of squared replica counts, per collection and peer.
     uneven_collections: u64,
@@ -166,9 +166,7 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
         sum.uneven_collections += squares(here.into_values());
     }
     sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.replicas));
-    let balances = SizeBalance::all(view);
-    let excesses = balances.iter().map(SizeBalance::excess);
-    sum.uneven_sizes = excesses.fold(0, u128::saturating_add);
+    sum.uneven_sizes = SizeBalance::of(view).map_or(0, |balance| balance.excess());
     sum
 }
 

@@ -1,8 +1,9 @@
 //! Chooses the target peer for a new replica.
 //!
-//! Among the peers with room, the criteria are, in order: the zone with the fewest replicas of the shard, the fewest
-//! replicas of the collection, the fewest replicas overall, the fewest bytes, ECS task protection, and the lowest peer
-//! id. A peer with an unknown zone could be in any zone, so it never counts as being in a zone without a replica.
+//! Among the peers with room, the criteria are, in order: keeping the normal reserve, the zone with the fewest replicas
+//! of the shard, the fewest replicas of the collection, the fewest replicas overall, the fewest bytes, ECS task
+//! protection, and the lowest peer id. A peer with an unknown zone could be in any zone, so it never counts as being in
+//! a zone without a replica.
 
 use core::cmp::Reverse;
 
@@ -55,8 +56,9 @@ pub(crate) fn places(
         .filter(|(peer, room)| {
             room.certain_shortfall(size, reserve).is_none() && !shard.replicas.contains_key(peer)
         })
-        .filter_map(|(peer, _)| facts.eligible.get(peer))
-        .map(|candidate| {
+        .filter_map(|(peer, room)| Some((facts.eligible.get(peer)?, room)))
+        .map(|(candidate, room)| {
+            let tight = room.certain_shortfall(size, Reserve::Normal).is_some();
             let place = ReplicaTarget {
                 peer: candidate.peer,
                 crowd: crowded(candidate),
@@ -68,11 +70,11 @@ pub(crate) fn places(
                 candidate.bytes,
                 !candidate.protected,
             );
-            (place.crowd, load, candidate.peer, place)
+            ((tight, place.crowd, load, candidate.peer), place)
         })
         .collect();
-    places.sort_unstable_by_key(|(crowd, load, peer, _)| (*crowd, *load, *peer));
-    places.into_iter().map(|(_, _, _, place)| place).collect()
+    places.sort_unstable_by_key(|(rank, _)| *rank);
+    places.into_iter().map(|(_, place)| place).collect()
 }
 
 /// The candidate sources for a transfer to `to`, best first: complete replicas, then those in the same zone

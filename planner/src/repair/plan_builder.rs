@@ -89,9 +89,7 @@ impl<'a> PlanBuilder<'a> {
                 let after = self.after.get_or_insert_with(|| self.view.clone());
                 after.assume(&action);
                 self.facts.assume(self.view, &action);
-                if let Some((shard, from, to)) = action.transfer() {
-                    self.workload.add(self.view, shard, from, to);
-                }
+                self.workload.add(self.view, &action);
                 self.chosen.push(PlannedAction { action, purpose });
                 true
             }

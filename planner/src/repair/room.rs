@@ -55,19 +55,28 @@ impl Size {
     }
 }
 
-/// How much of the target's disk and memory must stay free, in multiples of 5 %.
+/// How much of the target's disk and memory must stay free.
+///
+/// The two smallest reserves ignore memory: an estimate must not cost a shard its last replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reserve {
-    /// For a shard's last healthy replica, and for overwriting a replica.
-    Minimal = 1,
-    /// For repairs, drains and zone moves.
-    Normal = 2,
-    /// For rebalancing, which must not take the room that repairs need.
-    Ample = 3,
+    /// 1 %, for a replica that is lost unless it moves now.
+    Margin,
+    /// 5 %, for replicating a shard's last healthy replica, and for overwriting a replica.
+    Minimal,
+    /// 10 %, for repairs and zone moves.
+    Normal,
+    /// Like `Normal`, but data that is no larger than the margin needs only the margin. Otherwise an empty shard could
+    /// block the update that replaces full tasks with larger ones.
+    Drain,
+    /// 15 %, for rebalancing, which must not take the room that repairs need.
+    Ample,
 }
 
-/// The limit of each multiple of [`Reserve`]: what writes and merges need does not grow with the disk.
+/// The limit of each 5 % of a [`Reserve`]: what writes and merges need does not grow with the disk.
 const LARGEST_RESERVE_STEP: u64 = 4 << 30;
+/// The limit of [`Reserve::Margin`].
+const LARGEST_MARGIN: u64 = 256 << 20;
 
 impl Reserve {
     /// The reserve for adding a replica of this shard.
@@ -78,8 +87,22 @@ impl Reserve {
         }
     }
 
-    fn of(self, capacity: u64) -> u64 {
-        (capacity / 20).min(LARGEST_RESERVE_STEP) * self as u64
+    /// The reserve for moving a replica of this shard off a draining peer. An unknown size is not negligible.
+    pub(crate) fn for_drain(shard: &Shard) -> Self {
+        Size::of(shard).map_or(Self::Normal, |_| Self::Drain)
+    }
+
+    /// The bytes that must stay free after `added` bytes have arrived.
+    fn of(self, capacity: u64, added: u64) -> u64 {
+        let margin = (capacity / 100).min(LARGEST_MARGIN);
+        let step = (capacity / 20).min(LARGEST_RESERVE_STEP);
+        match self {
+            Self::Margin => margin,
+            Self::Drain if added <= margin => margin,
+            Self::Minimal => step,
+            Self::Normal | Self::Drain => 2 * step,
+            Self::Ample => 3 * step,
+        }
     }
 }
 
@@ -150,7 +173,8 @@ impl Room {
         let added = size.plus(expected);
         let lacks = |resource| {
             let level = self.level(resource)?;
-            let needed = added.get(resource).saturating_add(reserve.of(level.size));
+            let added = added.get(resource);
+            let needed = added.saturating_add(reserve.of(level.size, added));
             let missing = needed.saturating_sub(level.free());
             (missing > 0).then_some(Shortfall {
                 missing,
@@ -158,7 +182,9 @@ impl Room {
                 peer: self.peer,
             })
         };
-        lacks(Resource::Disk).or_else(|| lacks(Resource::Memory).filter(|_| size.memory > 0))
+        let checks_memory =
+            size.memory > 0 && !matches!(reserve, Reserve::Margin | Reserve::Minimal);
+        lacks(Resource::Disk).or_else(|| lacks(Resource::Memory).filter(|_| checks_memory))
     }
 }
 
@@ -221,6 +247,20 @@ impl Rooms {
             Some(_) => Size::default(),
         };
         self.get(to)?.shortfall(size, reserve)
+    }
+
+    /// What `to` lacks for overwriting its replica of this shard, even if no other data arrives. A replica without a
+    /// size may not grow at all.
+    pub(crate) fn certain_shortfall_to_overwrite(
+        &self,
+        shard: &Shard,
+        to: PeerId,
+    ) -> Option<Shortfall> {
+        let replica = shard.replicas.get(&to).filter(|it| it.bytes.is_some());
+        let size = Size::of(shard).zip(replica);
+        let size = size.map(|(size, replica)| growth(size, replica));
+        self.get(to)?
+            .certain_shortfall(size.unwrap_or_default(), Reserve::Minimal)
     }
 }
 

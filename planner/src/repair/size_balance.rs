@@ -1,4 +1,7 @@
-//! Decides whether a move makes the peers' use of disk or memory more even.
+//! Decides whether a move makes the peers' use of disk more even.
+//!
+//! Memory is not balanced, because its estimate changes when a replica moves. Qdrant maps its files, so their size is
+//! also the best stable measure of the demand for memory.
 //!
 //! A peer's *load* is the total weight of its replicas, and its *excess* is the part above a level slightly over the
 //! mean. No move changes a weight or the mean. A move that [`SizeBalance::relieves`] lowers the sum of squared excesses,
@@ -15,13 +18,12 @@ use crate::repair::facts::remaining_holders;
 use crate::repair::room::{Room, Size};
 use crate::repair::shortage::Resource;
 
-/// The limit of the disk margin, so that large disks are balanced too.
-const LARGEST_DISK_MARGIN: u64 = 2 << 30;
+/// The limit of the margin, so that large disks are balanced too.
+const LARGEST_MARGIN: u64 = 2 << 30;
 
-/// The load of the eligible peers for one resource, once all moves have finished.
+/// The load of the eligible peers, once all moves have finished.
 #[derive(Debug)]
 pub(crate) struct SizeBalance {
-    pub(crate) resource: Resource,
     /// The smallest difference in load that is worth a move.
     margin: u64,
     mean: u64,
@@ -29,24 +31,13 @@ pub(crate) struct SizeBalance {
 }
 
 impl SizeBalance {
-    /// The balance of each resource whose capacity an eligible peer reports.
-    pub(crate) fn all(view: &ClusterView) -> Vec<Self> {
-        let all = Resource::ALL.into_iter();
-        all.filter_map(|resource| Self::of(view, resource))
-            .collect()
-    }
-
-    fn of(view: &ClusterView, resource: Resource) -> Option<Self> {
+    /// `None` if no eligible peer reports its disk.
+    pub(crate) fn of(view: &ClusterView) -> Option<Self> {
         let eligible = || view.peers.iter().filter(|(_, peer)| peer.is_eligible());
-        let levels = eligible().filter_map(|(id, peer)| Room::of(*id, peer).level(resource));
+        let levels = eligible().filter_map(|(id, peer)| Room::of(*id, peer).level(Resource::Disk));
         let capacity = levels.map(|level| level.size).min()?;
         let mut balance = Self {
-            resource,
-            margin: match resource {
-                Resource::Disk => (capacity / 20).min(LARGEST_DISK_MARGIN),
-                // A replica's memory is only an estimate.
-                Resource::Memory => capacity / 10,
-            },
+            margin: (capacity / 20).min(LARGEST_MARGIN),
             mean: 0,
             loads: eligible().map(|(id, _)| (*id, 0)).collect(),
         };
@@ -67,7 +58,7 @@ impl SizeBalance {
 
     /// A replica's size less a tenth of the margin. Tiny replicas weigh nothing, so only their count is balanced.
     pub(crate) fn weight(&self, size: Size) -> u64 {
-        size.get(self.resource).saturating_sub(self.margin / 10)
+        size.disk.saturating_sub(self.margin / 10)
     }
 
     pub(crate) fn load(&self, peer: PeerId) -> u64 {

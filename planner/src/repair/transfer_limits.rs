@@ -3,6 +3,8 @@
 //! Qdrant starts every requested transfer immediately. A large one saturates the disks or the network of both peers,
 //! while a small one mostly waits for Raft. A peer therefore takes part in one transfer at a time, or in several if all
 //! of them are known to be small. A shard never has two concurrent transfers.
+//!
+//! An urgent transfer ignores one yielding move per peer, because after a scale-out every peer may be in a long one.
 
 use std::collections::BTreeMap;
 
@@ -40,14 +42,15 @@ impl Priority {
 
 /// The transfers in progress at each peer.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic(BTreeMap<PeerId, PeerTraffic>);
+pub(crate) struct Traffic(BTreeMap<PeerId, Vec<Running>>);
 
-#[derive(Debug)]
-struct PeerTraffic {
-    count: usize,
-    all_small: bool,
-    /// The transfer that a refusal names: the first large one, or else the first.
-    named: (ShardRef, PeerId, PeerId),
+#[derive(Clone, Debug)]
+struct Running {
+    shard: ShardRef,
+    from: PeerId,
+    to: PeerId,
+    small: bool,
+    priority: Priority,
 }
 
 impl Traffic {
@@ -58,24 +61,44 @@ impl Traffic {
                 collection: name.clone(),
                 shard: transfer.shard,
             };
-            traffic.add(view, &shard, transfer.from, transfer.to);
+            traffic.add(view, (&shard, transfer.from, transfer.to), !transfer.sync);
         }
         traffic
     }
 
-    pub(crate) fn add(&mut self, view: &ClusterView, shard: &ShardRef, from: PeerId, to: PeerId) {
-        let small = view.shard(shard).is_some_and(is_small);
+    pub(crate) fn add(
+        &mut self,
+        view: &ClusterView,
+        (shard, from, to): (&ShardRef, PeerId, PeerId),
+        is_move: bool,
+    ) {
+        let running = Running {
+            shard: shard.clone(),
+            from,
+            to,
+            small: view.shard(shard).is_some_and(is_small),
+            priority: match is_move {
+                true => Priority::of_move(view, from),
+                false => Priority::Urgent,
+            },
+        };
         for peer in [from, to] {
-            let running = self.0.entry(peer).or_insert_with(|| PeerTraffic {
-                count: 0,
-                all_small: small,
-                named: (shard.clone(), from, to),
-            });
-            running.count += 1;
-            if running.all_small && !small {
-                (running.all_small, running.named) = (false, (shard.clone(), from, to));
-            }
+            self.0.entry(peer).or_default().push(running.clone());
         }
+    }
+
+    /// The peer's transfers that count against one of this priority, large ones first.
+    fn competing(&self, peer: PeerId, priority: Priority) -> Vec<&Running> {
+        let mut running = Vec::from_iter(self.0.get(&peer).into_iter().flatten());
+        running.sort_by_key(|it| it.small);
+        if priority == Priority::Urgent
+            && let Some(index) = running
+                .iter()
+                .position(|it| it.priority == Priority::Yielding)
+        {
+            running.remove(index);
+        }
+        running
     }
 
     /// Checks that this transfer may run alongside those in progress.
@@ -92,16 +115,19 @@ impl Traffic {
             return Err(transfer_refusal(&shard.collection, same));
         }
         for peer in [from, to] {
-            let Some(running) = self.0.get(&peer) else {
+            let running = self.competing(peer, priority);
+            let Some(&first) = running.first() else {
                 continue;
             };
             let busy = |peer: &Peer| peer.details.resources.busy;
-            if running.count >= SMALL_AT_ONCE
-                || !running.all_small
+            if running.len() >= SMALL_AT_ONCE
+                || !first.small
                 || !view.shard(shard).is_some_and(is_small)
                 || (priority == Priority::Yielding && view.peers.get(&peer).is_some_and(busy))
             {
-                let (shard, from, to) = running.named.clone();
+                let Running {
+                    shard, from, to, ..
+                } = first.clone();
                 return Err(Refusal::Transfer { shard, from, to });
             }
         }

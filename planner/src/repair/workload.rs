@@ -1,7 +1,6 @@
 //! The room and the transfers of every peer, indexed once so that checking an action does not scan the cluster.
 
-use crate::ids::PeerId;
-use crate::names::ShardRef;
+use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::room::{Rooms, Size};
 use crate::repair::transfer_limits::Traffic;
@@ -24,10 +23,14 @@ impl Workload {
         }
     }
 
-    /// Adds a planned transfer.
-    pub(crate) fn add(&mut self, view: &ClusterView, shard: &ShardRef, from: PeerId, to: PeerId) {
+    /// Adds the transfer of a planned action, if it has one.
+    pub(crate) fn add(&mut self, view: &ClusterView, action: &RepairAction) {
+        let Some((shard, from, to)) = action.transfer() else {
+            return;
+        };
         let size = view.shard(shard).and_then(Size::of);
         self.rooms.expect(to, size.unwrap_or_default());
-        self.traffic.add(view, shard, from, to);
+        let is_move = matches!(action, RepairAction::MoveReplica { .. });
+        self.traffic.add(view, (shard, from, to), is_move);
     }
 }

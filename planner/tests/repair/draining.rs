@@ -16,7 +16,8 @@ use crate::guards::{
     Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dark, disk, hold, live, may,
     resharding, shard, transfer, under_way, unhold, unread, unsure,
 };
-use crate::sim::GIB;
+use crate::properties::complete;
+use crate::sim::{GIB, MIB};
 
 const FIVE: PeerId = PeerId(5);
 
@@ -622,4 +623,105 @@ fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_mis
     hold(&mut view, 0, TWO, true);
     disk(&mut view, ONE, GIB);
     assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
+}
+
+/// ECS would stop an old task for each new ready one, until the shard has no replica left.
+#[test]
+fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_same_size() {
+    let mut view = update_to(20 * GIB);
+    details(&mut view, FIVE).ready = false;
+    for peer in view.peers.values_mut() {
+        peer.details.protection = None;
+    }
+    let (kind, task) = (GrantKind::Serve, task(FIVE));
+    let serve = RepairAction::Grant(Grant { kind, task });
+    assert_eq!(may(&view, serve.clone()), Ok(()));
+    resize(&mut view, Some(19 * GIB));
+    let refusal = may(&view, serve);
+    assert!(
+        matches!(refusal, Err(Refusal::DoesNotFit(..))),
+        "{refusal:?}"
+    );
+}
+
+fn resize(view: &mut ClusterView, bytes: Option<u64>) {
+    for shard in collection(view).shards.values_mut() {
+        (shard.replicas.values_mut()).for_each(|it| it.bytes = bytes);
+    }
+}
+
+/// Peers 1 to 3 are outdated and over the reserve. The larger peer 5 already holds both shards, so every drain needs
+/// room on an outdated peer.
+fn update_of_full_tasks(bytes: Option<u64>) -> ClusterView {
+    let mut view = update_to(100 * GIB);
+    view.peers.remove(&FOUR);
+    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(3));
+    unhold(&mut view, 1, TWO);
+    for (id, peer) in [(0, FIVE), (1, FIVE), (1, THREE)] {
+        hold(&mut view, id, peer, true);
+    }
+    for peer in [ONE, TWO, THREE] {
+        disk(&mut view, peer, GIB);
+    }
+    resize(&mut view, bytes);
+    view
+}
+
+#[test]
+fn a_drain_waives_the_reserve_for_negligible_replicas_that_fit() {
+    let refused = |result| matches!(result, Err(Refusal::DoesNotFit(..)));
+    let mut view = update_of_full_tasks(Some(MIB));
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    view.service.orders.leaving = Some(leaving(TWO, DrainReason::Revision));
+    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    let (shard, from, to) = (shard(0), TWO, THREE);
+    assert_eq!(
+        planned(&view),
+        [RepairAction::MoveReplica { shard, from, to }]
+    );
+
+    let mut view = update_of_full_tasks(Some(MIB));
+    disk(&mut view, THREE, MIB);
+    assert!(refused(drain_peer_two(&view)));
+    assert!(refused(drain_peer_two(&update_of_full_tasks(None))));
+
+    // Replicas that are negligible alone are not negligible together.
+    let mut view = update_of_full_tasks(Some(150 * MIB));
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    unhold(&mut view, 1, THREE);
+    hold(&mut view, 1, TWO, true);
+    resize(&mut view, Some(150 * MIB));
+    assert!(refused(drain_peer_two(&view)));
+}
+
+fn planned(view: &ClusterView) -> Vec<RepairAction> {
+    let (settings, memory) = (ControllerSettings::default(), ControllerMemory::default());
+    let actions = plan_repairs(&settings, &memory, view).actions;
+    actions.into_iter().map(|it| it.action).collect()
+}
+
+/// The runbook's procedure for `repair_stuck`.
+#[test]
+fn stopping_an_old_task_resumes_an_update_in_which_no_task_can_be_drained() {
+    let mut view = update_of_full_tasks(Some(5 * GIB));
+    view.service.complete = true;
+    for peer in [ONE, TWO, THREE] {
+        let drain = RepairAction::Drain(leaving(peer, DrainReason::Revision));
+        assert!(matches!(may(&view, drain), Err(Refusal::DoesNotFit(..))));
+    }
+    let mut replacement = view.peers[&FIVE].clone();
+    replacement.task = Some(task(FOUR));
+    view.peers.insert(FOUR, replacement);
+    view.peers.remove(&TWO);
+    unhold(&mut view, 0, TWO);
+    let [repair] = &planned(&view)[..] else {
+        panic!("one repair is expected");
+    };
+    assert!(matches!(repair, RepairAction::Replicate { to: FOUR, .. }));
+    complete(&mut view, repair);
+    resize(&mut view, Some(5 * GIB));
+    assert_eq!(
+        next_drain(&mut ControllerMemory::default(), &view).peer,
+        THREE
+    );
 }

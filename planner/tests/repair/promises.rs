@@ -33,6 +33,7 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
 
 /// Checked when the controller starts a transfer: it must be the only transfer of its shard, and its peers must be idle
 /// or only in a limited number of small transfers. A busy peer must be idle for a move, unless the source is stopping.
+/// A repair, or a move off a stopping task, may run alongside one other move per peer.
 pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let readable = sim.collections.iter().filter(|(_, c)| c.readable);
     let all =
@@ -47,11 +48,21 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     }
     for peer in [&from, &to] {
         let meets = |t: &SimTransfer| t.from == *peer || t.to == *peer;
-        let others: Vec<bool> = (all.iter().filter(|(_, _, t)| meets(t)))
-            .map(|(_, small, _)| *small)
-            .collect();
-        let small =
-            sim.collections[&shard.collection].is_small() && others.iter().all(|small| *small);
+        let mut others: Vec<_> = all.iter().filter(|(_, _, t)| meets(t)).collect();
+        others.sort_by_key(|(_, small, _)| *small);
+        let stops = |peer| {
+            sim.peers
+                .get(peer)
+                .is_some_and(|p| p.ending && p.task == Task::Up)
+        };
+        let overtaken = others
+            .iter()
+            .position(|(_, _, t)| !t.sync && !stops(&t.from));
+        if let Some(index) = overtaken.filter(|_| !yields) {
+            others.remove(index);
+        }
+        let small = sim.collections[&shard.collection].is_small()
+            && others.iter().all(|(_, small, _)| *small);
         if !others.is_empty() && (!small || others.len() >= 16 || (yields && sim.peers[peer].busy))
         {
             return Err(format!(
@@ -65,8 +76,9 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
 }
 
 /// Checked when the controller starts a transfer: 5 % of the target's disk remain once all visible transfers have ended.
+/// 1 % is enough for moving the last replica off a stopping task, or a negligible one off a draining task.
 pub fn fits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
-    let (shard, _, to) = action.transfer().unwrap();
+    let (shard, from, to) = action.transfer().unwrap();
     let Some(disk) = sim.peers[&to].disk else {
         return Ok(());
     };
@@ -80,7 +92,17 @@ pub fn fits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
             false => entry.stored(to),
         };
     }
-    match needed <= disk - disk / 20 {
+    let (source, entry) = (&sim.peers[&from], &sim.collections[&shard.collection]);
+    let stays = |peer| {
+        sim.peers
+            .get(peer)
+            .is_some_and(|p| p.task == Task::Up && !p.ending && !p.leaving)
+    };
+    let last =
+        !(entry.shards[&shard.shard].iter()).any(|(peer, copy)| copy.is_active() && stays(peer));
+    let waived = matches!(action, RepairAction::MoveReplica { .. })
+        && ((source.ending && last) || (source.leaving && entry.bytes <= disk / 100));
+    match needed <= disk - disk / if waived { 100 } else { 20 } {
         true => Ok(()),
         false => Err(format!("{action} fills {needed} of {disk} bytes").into()),
     }

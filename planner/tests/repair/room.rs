@@ -1,4 +1,4 @@
-//! Placement by size: where a replica fits, what is reported if it does not, and balancing by disk and memory.
+//! Placement by size: where a replica fits, what is reported if it does not, and balancing by size.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -91,6 +91,50 @@ fn a_replica_must_fit_in_memory() {
     assert_eq!(may(&view, replicate(0, FOUR)), Ok(()));
     replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB + 1));
     assert_eq!(may(&view, replicate(0, FOUR)), Err(Refusal::NoRoom(FOUR)));
+}
+
+#[test]
+fn the_memory_estimate_does_not_block_the_repair_of_a_last_replica() {
+    let mut view = good();
+    let resources = &mut view.peers.get_mut(&FOUR).unwrap().details.resources;
+    (resources.memory_limit, resources.memory_used) = (Some(4 * GIB), Some(3 * GIB));
+    replicas(&mut view, 1).for_each(|it| it.memory = Some(3 * GIB));
+    assert_eq!(may(&view, replicate(1, FOUR)), Ok(()));
+}
+
+#[test]
+fn a_stopping_tasks_only_replica_needs_just_a_margin_and_prefers_a_target_with_room() {
+    let mut view = one_zone(&[(1, GIB)]);
+    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
+    let source = &mut view.peers.get_mut(&ONE).unwrap().details;
+    (source.ending, source.lingers) = (true, Some(false));
+    let roomy = view.peers[&TWO].clone();
+    let resources = &mut view.peers.get_mut(&TWO).unwrap().details.resources;
+    (resources.memory_limit, resources.memory_used) = (Some(4 * GIB), Some(3 * GIB));
+    let free = GIB + 20 * GIB / 100;
+    needs(&view, &shift(TWO), free);
+    disk(&mut view, TWO, free);
+    assert_eq!(plan(&view).actions[0].action, shift(TWO));
+    view.peers.insert(THREE, roomy);
+    assert_eq!(plan(&view).actions[0].action, shift(THREE));
+}
+
+#[test]
+fn a_running_transfer_delays_a_resynchronization_but_is_no_shortage() {
+    let mut view = good();
+    view.peers.remove(&THREE);
+    view.assume(&replicate(0, TWO));
+    let is_short = |view: &ClusterView| {
+        let plan = plan(view);
+        assert!(plan.actions.is_empty(), "{plan:?}");
+        let mut waiting = plan.waiting_on.iter();
+        waiting.any(|why| matches!(why, Waiting::NoRoom(_)))
+    };
+    // Half of shard 0 has arrived, and the failed replica of shard 1 does not grow.
+    disk(&mut view, TWO, GIB + GIB / 2);
+    assert!(!is_short(&view));
+    replicas(&mut view, 1).last().unwrap().bytes = Some(MIB);
+    assert!(is_short(&view));
 }
 
 #[test]
@@ -188,7 +232,11 @@ fn balanced(mut view: ClusterView) -> Vec<u64> {
 fn a_large_replica_is_swapped_for_a_small_one() {
     let view = one_zone(&[(1, 5 * GIB), (1, 5 * GIB), (2, MIB), (2, MIB)]);
     assert_eq!(balanced(view), [2, 1, 1, 2]);
+}
 
+/// The estimate changes when a replica moves, so balancing by it would never end.
+#[test]
+fn the_memory_estimate_moves_no_replica() {
     let mut view = one_zone(&[(1, MIB), (1, MIB), (2, MIB), (2, MIB)]);
     for peer in view.peers.values_mut() {
         let resources = &mut peer.details.resources;
@@ -197,7 +245,7 @@ fn a_large_replica_is_swapped_for_a_small_one() {
     for id in [0, 1] {
         replicas(&mut view, id).for_each(|it| it.memory = Some(4 * GIB));
     }
-    assert_eq!(balanced(view), [2, 1, 1, 2]);
+    assert_eq!(balanced(view), [1, 1, 2, 2]);
 }
 
 #[test]

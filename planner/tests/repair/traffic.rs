@@ -120,6 +120,24 @@ fn moves_run_concurrently_but_give_way_to_the_clients_of_a_busy_peer() {
 }
 
 #[test]
+fn an_urgent_transfer_overtakes_one_move_per_peer() {
+    let mut view = busy(1, TWO, FOUR);
+    collection(&mut view).transfers[0].sync = false;
+    assert_eq!(may(&view, replicate(0, ONE, FOUR)), Ok(()));
+    let blocked = Err(under_way(10, TWO, FOUR));
+    assert_eq!(may(&view, shift(0, ONE, FOUR)), blocked);
+
+    let mut overtaken = view.clone();
+    overtaken.assume(&replicate(0, ONE, FOUR));
+    let second = may(&overtaken, replicate(1, ONE, FOUR));
+    assert_eq!(second, Err(under_way(0, ONE, FOUR)));
+
+    // A move off a stopping task is urgent itself.
+    view.peers.get_mut(&TWO).unwrap().details.ending = true;
+    assert_eq!(may(&view, replicate(0, ONE, FOUR)), blocked);
+}
+
+#[test]
 fn qdrants_transfer_limits_apply_if_the_user_sets_them() {
     let allowed = |running, incoming_transfers, outgoing_transfers| {
         let mut view = busy(running, ONE, FOUR);
@@ -208,12 +226,12 @@ fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
     // Shards 0 and 1 have two replicas in zone b. Shard 2 is large and under-replicated.
     let crowded: &[PeerId] = &[ONE, TWO, SIX];
     let mut view = short(&[(0, crowded), (1, crowded), (2, &[ONE, TWO])]);
-    small(&mut view, &[0, 1, 10]);
-    let running = Transfer {
+    small(&mut view, &[0, 1, 10, 11]);
+    let running = [10, 11].map(|id| Transfer {
         sync: false,
-        ..transfer(10, TWO, THREE, Duration::ZERO)
-    };
-    collection(&mut view).transfers.push(running);
+        ..transfer(id, TWO, THREE, Duration::ZERO)
+    });
+    collection(&mut view).transfers.extend(running);
     assert_eq!(begun(&view, Duration::ZERO), []);
     collection(&mut view).shards.remove(&ShardId(2));
     assert_eq!(begun(&view, Duration::ZERO).len(), 2);

@@ -291,13 +291,17 @@ pub(super) fn may_move(
     }
     // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::is_stopping) {
-        return fits(workload, replica_set, to, Reserve::Minimal);
+        let reserve = match has_healthy_replica(view, replica_set) {
+            true => Reserve::Minimal,
+            false => Reserve::Margin,
+        };
+        return fits(workload, replica_set, to, reserve);
     }
     if !safe(view, from, to, replica_set) {
         return Err(Refusal::Unprotected);
     }
     if view.peers.get(&from).is_some_and(|peer| peer.leaving) {
-        return fits(workload, replica_set, to, Reserve::Normal);
+        return fits(workload, replica_set, to, Reserve::for_drain(replica_set));
     }
     may_move_optionally(view, workload, (shard, replica_set), from, to)
 }

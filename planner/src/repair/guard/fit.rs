@@ -36,7 +36,7 @@ pub(super) fn replicas_fit(view: &ClusterView, rooms: &Rooms, from: PeerId) -> R
             targets.retain(stays);
         }
         let ranked = targets.iter().map(|(id, room)| {
-            let shortfall = room.shortfall(size, Reserve::Normal);
+            let shortfall = room.shortfall(size, Reserve::for_drain(shard));
             (shortfall, Reverse(room.free()), *id)
         });
         match ranked.min().ok_or(Refusal::Unprotected)? {
@@ -77,7 +77,7 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
 }
 
 /// Whether the peer is outdated, and a task of the target revision has a smaller disk or less memory.
-pub(super) fn is_replaced_by_smaller(view: &ClusterView, id: PeerId) -> bool {
+fn is_replaced_by_smaller(view: &ClusterView, id: PeerId) -> bool {
     let outdated = |peer: &&Peer| view.service.is_outdated(&peer.details) == Some(true);
     let Some(old) = view.peers.get(&id).filter(outdated) else {
         return false;

@@ -9,7 +9,7 @@ use crate::records::{Grant, GrantKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::has_replacement_on;
-use crate::repair::guard::fit::{is_replaced_by_smaller, replicas_fit};
+use crate::repair::guard::fit::replicas_fit;
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::room::Rooms;
@@ -131,12 +131,13 @@ fn may_become_ready(view: &ClusterView, rooms: &Rooms, task: &TaskId) -> Result<
     }
 }
 
-/// ECS stops any unprotected outdated task for a new ready one, whether or not it was drained. In a rolling update to
-/// smaller tasks, the replicas of each such task must therefore fit before the new task becomes ready.
+/// ECS stops any unprotected outdated task for a new ready one, whether or not it was drained. The replicas of each
+/// such task must therefore fit before the new task becomes ready. The reserve can rule out even a task of equal size.
 fn unprotected_replicas_fit(view: &ClusterView, rooms: &Rooms) -> Result<(), Refusal> {
     let peers = view.peers.iter();
     let mut exposed = peers.filter(|(id, peer)| {
-        view.alive(**id) && !peer.is_protected() && is_replaced_by_smaller(view, **id)
+        let outdated = view.service.is_outdated(&peer.details) == Some(true);
+        outdated && view.alive(**id) && !peer.is_protected()
     });
     exposed.try_for_each(|(id, _)| match replicas_fit(view, rooms, *id) {
         Err(why @ Refusal::DoesNotFit(..)) => Err(why),

@@ -1,7 +1,7 @@
 //! Step: balance the load between peers, as far as the zones allow.
 //!
 //! Three rules apply in order, each only if the earlier ones have nothing to do: replicas per collection (its queries
-//! go to every peer that holds it), disk and memory, and total replicas. Sizes take precedence over counts: a count rule
+//! go to every peer that holds it), disk space, and total replicas. Sizes take precedence over counts: a count rule
 //! never overloads a peer, while the size rule may make the counts uneven. That is how a large replica is swapped for a
 //! small one: the size rule moves the large one, and a count rule can only move a small one back.
 //!
@@ -30,7 +30,7 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let mut balancer = Balancer {
-        sizes: SizeBalance::all(view),
+        sizes: SizeBalance::of(view),
         builder,
         allowed: None,
     };
@@ -41,8 +41,7 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
             balancer.even(Rule::Collection(entry.0), &[*entry]);
         }
     }
-    let by_size = (0..balancer.sizes.len()).map(Rule::Size);
-    for rule in by_size.chain([Rule::Count]) {
+    for rule in [Rule::Size, Rule::Count] {
         if balancer.builder.chosen.is_empty() && !balancer.builder.queued {
             balancer.even(rule, &all);
         }
@@ -53,8 +52,7 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule<'a> {
     Collection(&'a CollectionName),
-    /// Holds an index into [`Balancer::sizes`].
-    Size(usize),
+    Size,
     Count,
 }
 
@@ -81,7 +79,7 @@ type Order<'a> = BTreeMap<Option<&'a Zone>, Vec<PeerLoad<'a>>>;
 
 struct Balancer<'b, 'a> {
     builder: &'b mut PlanBuilder<'a>,
-    sizes: Vec<SizeBalance>,
+    sizes: Option<SizeBalance>,
     /// Whether moves may start now; `None` until one is needed.
     allowed: Option<bool>,
 }
@@ -147,10 +145,8 @@ impl<'a> Balancer<'_, 'a> {
                 RepairAction::MoveReplica { shard, from, to },
                 target.purpose,
             );
-        if started {
-            for balance in &mut self.sizes {
-                balance.shift(candidate.size, from, to);
-            }
+        if started && let Some(balance) = &mut self.sizes {
+            balance.shift(candidate.size, from, to);
         }
         started
     }
@@ -165,7 +161,7 @@ impl<'a> Balancer<'_, 'a> {
             eligible.sort_by_cached_key(|it| {
                 let first = match rule {
                     Rule::Collection(name) => u64::from(facts.of_collection(name, it.peer)),
-                    Rule::Size(index) => self.sizes.get(index).map_or(0, |by| by.load(it.peer)),
+                    Rule::Size => self.sizes.as_ref().map_or(0, |by| by.load(it.peer)),
                     Rule::Count => 0,
                 };
                 (first, it.replicas, it.bytes, it.peer)
@@ -187,10 +183,8 @@ impl<'a> Balancer<'_, 'a> {
         let wanted = desired_replicas(collection.factor, facts.eligible.len());
         for (id, shard) in &collection.shards {
             let size = Size::of(shard).unwrap_or_default();
-            if let Rule::Size(index) = rule
-                && let Some(balance) = self.sizes.get(index)
-                && !shard.replicas.keys().any(|it| balance.burdens(size, *it))
-            {
+            let burdens = |by: &SizeBalance| shard.replicas.keys().any(|it| by.burdens(size, *it));
+            if rule == Rule::Size && !self.sizes.as_ref().is_some_and(burdens) {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
@@ -245,21 +239,21 @@ impl<'a> Balancer<'_, 'a> {
                     let purpose = Purpose::EvenCount(from.replicas, to.replicas);
                     (u64::from(gain), purpose)
                 }
-                Rule::Size(index) => {
-                    let balance = self.sizes.get(index)?;
+                Rule::Size => {
+                    let balance = self.sizes.as_ref()?;
                     if !balance.relieves(size, from.peer, to.peer) {
                         return None;
                     }
                     let (most, least) = (balance.load(from.peer), balance.load(to.peer));
                     let weight = balance.weight(size);
                     let gain = weight.min(most.saturating_sub(least).saturating_sub(weight));
-                    (gain, Purpose::EvenSize(balance.resource))
+                    (gain, Purpose::EvenSize)
                 }
             };
             let rooms = &self.builder.workload.rooms;
             if !candidate.shard.replicas.contains_key(&to.peer)
                 && (rule != Rule::Count || in_collection(to.peer) < in_collection(from.peer))
-                && (self.sizes.iter()).all(|it| it.tolerates(size, from.peer, to.peer))
+                && (self.sizes.as_ref()).is_none_or(|it| it.tolerates(size, from.peer, to.peer))
                 && (rooms.get(to.peer)?.shortfall(size, Reserve::Ample)).is_none()
             {
                 return Some(Target {

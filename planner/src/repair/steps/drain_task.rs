@@ -94,8 +94,9 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
     let (spare, stuck): (Vec<_>, Vec<_>) =
         (needed.into_iter()).partition(|it| it.rest >= desired_replicas(it.factor, most).max(1));
     for it in stuck {
-        if (builder.places(it.name, it.shard, Some(from), Reserve::Normal)).is_empty() {
-            builder.no_place(Blocked::Drain, it.name, it.shard, Reserve::Normal);
+        let reserve = Reserve::for_drain(it.shard);
+        if (builder.places(it.name, it.shard, Some(from), reserve)).is_empty() {
+            builder.no_place(Blocked::Drain, it.name, it.shard, reserve);
         }
     }
     builder.drop_copies(&names(&spare), from, &Purpose::Leaving)
@@ -121,7 +122,7 @@ fn has_no_target(builder: &mut PlanBuilder<'_>, held: &Held<'_>, from: PeerId) -
         return false;
     }
     let mut busy = false;
-    for place in builder.places(name, held.shard, Some(from), Reserve::Normal) {
+    for place in builder.places(name, held.shard, Some(from), Reserve::for_drain(held.shard)) {
         let to = place.peer;
         if builder.can_transfer(name, from, to, Priority::Yielding) {
             let shard = name.clone();

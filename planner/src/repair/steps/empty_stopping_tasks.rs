@@ -64,9 +64,9 @@ fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerI
     {
         return false;
     }
-    let places = builder.places(name, shard, Some(from), Reserve::Minimal);
+    let places = builder.places(name, shard, Some(from), Reserve::Margin);
     if places.is_empty() {
-        builder.no_place(Blocked::Drain, name, shard, Reserve::Minimal);
+        builder.no_place(Blocked::Drain, name, shard, Reserve::Margin);
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {

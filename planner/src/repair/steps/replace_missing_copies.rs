@@ -238,16 +238,17 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
     false
 }
 
-/// Whether the peer has room for the complete replica in place of its current one. Otherwise records what it lacks.
+/// Whether the peer has room for the complete replica in place of its current one. Records what it is certain to lack.
 fn may_overwrite(
     builder: &mut PlanBuilder<'_>,
     name: &ShardRef,
     shard: &Shard,
     to: PeerId,
 ) -> bool {
-    let shortfall = (builder.workload.rooms).shortfall(shard, to, Reserve::Minimal);
-    if let Some(shortfall) = shortfall {
+    let rooms = &builder.workload.rooms;
+    let fits = rooms.shortfall(shard, to, Reserve::Minimal).is_none();
+    if let Some(shortfall) = rooms.certain_shortfall_to_overwrite(shard, to) {
         builder.no_room(Blocked::Repair, name, shard, shortfall);
     }
-    shortfall.is_none()
+    fits
 }
