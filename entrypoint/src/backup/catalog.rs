@@ -167,7 +167,7 @@ impl BackupCatalog {
         let kind = kind(&seen);
         let before = self.state_of(backup).filter(|(was, _)| *was == kind);
         let since = before.map_or_else(Instant::now, |(_, since)| since);
-        if let BackupState::Unfinished { age, .. } = &mut seen.state {
+        if let BackupState::Unfinished { age } = &mut seen.state {
             *age = since.elapsed();
         }
         // Drop the contents of a backup that is being deleted, to save memory: there may be tens of thousands.

@@ -64,7 +64,6 @@ impl BackupStore {
     /// whether it is running or being restored; the catalog fills those in.
     pub async fn folder(&self, backup: BackupId) -> BackupFolder {
         let mut records = BackupFolder {
-            under_way: false,
             restoring: false,
             age: Duration::ZERO,
             id: backup,

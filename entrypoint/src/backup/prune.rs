@@ -297,7 +297,7 @@ fn deletion_rank(entry: BackupEntry) -> u8 {
 /// Checks that an expired backup is unchanged since the retention decision, and so may be deleted.
 fn ensure_deletable(decided: &KnownBackup, now: &KnownBackup) -> Result<()> {
     let same = match (&decided.state, &now.state) {
-        (BackupState::Unfinished { .. }, BackupState::Unfinished { under_way, .. }) => !under_way,
+        (BackupState::Unfinished { .. }, BackupState::Unfinished { .. }) => true,
         // The catalog drops the contents of a backup with a tombstone, so they cannot be compared.
         (BackupState::Made(before), BackupState::Made(after)) => {
             decided.tombstoned || before == after

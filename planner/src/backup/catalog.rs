@@ -35,8 +35,6 @@ pub enum BackupState {
     Made(BackupContents),
     /// The backup has a plan or a tombstone written by this cluster, but no manifest.
     Unfinished {
-        /// Whether the backup is still running.
-        under_way: bool,
         /// How long the backup has been unfinished, as observed on this task's clock.
         age: Duration,
     },

@@ -43,8 +43,6 @@ pub struct BackupFolder {
     pub verifications: Observed<Vec<VerificationRecord>>,
     /// Whether the directory is empty. Checked only if it has no plan, manifest or tombstone; otherwise `false`.
     pub empty: Observed<bool>,
-    /// Whether the backup is still running.
-    pub under_way: bool,
     /// Whether a restore is reading the backup.
     pub restoring: bool,
     /// How long the backup has been in its current state, as observed on this task's clock.
@@ -91,10 +89,7 @@ fn state(
             Observed::Known(false) => BackupState::Foreign("it has no plan".to_owned()),
             Observed::Unknown(why) => BackupState::Unread(why.clone()),
         }),
-        (None, _) => Ok(BackupState::Unfinished {
-            under_way: folder.under_way,
-            age: folder.age,
-        }),
+        (None, _) => Ok(BackupState::Unfinished { age: folder.age }),
     }
 }
 

@@ -81,7 +81,6 @@ fn skipped_backups_are_reported_with_their_reasons() {
         SkipReason::Unread("late".to_owned())
     );
     let unfinished = || BackupState::Unfinished {
-        under_way: true,
         age: Duration::ZERO,
     };
     assert_eq!(

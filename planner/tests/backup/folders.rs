@@ -21,7 +21,6 @@ fn folder() -> BackupFolder {
         pinned: false,
         verifications: Observed::Known(Vec::new()),
         empty: Observed::Known(false),
-        under_way: false,
         restoring: false,
         age: Duration::from_secs(7),
     }
@@ -75,13 +74,7 @@ fn backup_is_finished_once_it_has_a_manifest() {
     );
     let unfinished = of(|folder| folder.manifest = RecordRead::Absent);
     let age = Duration::from_secs(7);
-    assert_eq!(
-        unfinished.state,
-        BackupState::Unfinished {
-            under_way: false,
-            age
-        }
-    );
+    assert_eq!(unfinished.state, BackupState::Unfinished { age });
 }
 
 /// A controller that dies before it writes the backup plan leaves an empty directory. A directory without records that

@@ -104,11 +104,9 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
         };
         let state = match draft.kind {
             0 => BackupState::Unfinished {
-                under_way: false,
                 age: Duration::from_secs(draft.gap * 20),
             },
             1 => BackupState::Unfinished {
-                under_way: true,
                 age: Duration::ZERO,
             },
             2 => BackupState::Foreign("of another cluster".to_owned()),

@@ -22,9 +22,8 @@ fn seen(state: BackupState) -> KnownBackup {
     }
 }
 
-fn unfinished(under_way: bool) -> BackupState {
-    let age = HOUR;
-    BackupState::Unfinished { under_way, age }
+fn unfinished() -> BackupState {
+    BackupState::Unfinished { age: HOUR }
 }
 
 fn may(seen: &KnownBackup, since: Duration, newest: Option<&str>) -> bool {
@@ -33,12 +32,12 @@ fn may(seen: &KnownBackup, since: Duration, newest: Option<&str>) -> bool {
 
 #[test]
 fn backup_that_ended_an_hour_ago_is_cleaned_up() {
-    for state in [BackupState::Bare, unfinished(false)] {
+    for state in [BackupState::Bare, unfinished()] {
         assert!(may(&seen(state), HOUR, Some(NEW)));
     }
     let tombstoned = KnownBackup {
         tombstoned: true,
-        ..seen(unfinished(false))
+        ..seen(unfinished())
     };
     assert!(may(&tombstoned, HOUR, Some(NEW)));
 }
@@ -50,7 +49,6 @@ fn active_or_foreign_backup_is_not_cleaned_up() {
     assert!(!may(&bare, HOUR, None), "it may be the next backup");
     assert!(!may(&bare, HOUR, Some(OLD)), "it is the newest");
     for state in [
-        unfinished(true),
         BackupState::Foreign("of another cluster".to_owned()),
         BackupState::Unread("late".to_owned()),
     ] {

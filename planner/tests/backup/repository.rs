@@ -136,7 +136,6 @@ fn nothing_is_pruned_while_a_backup_is_unreadable_or_unfinished() {
     };
     let unread = state(BackupState::Unread("the store hangs".to_owned()));
     let unfinished = state(BackupState::Unfinished {
-        under_way: false,
         age: Duration::ZERO,
     });
     for backups in [unread, unfinished] {

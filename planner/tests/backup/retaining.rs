@@ -212,17 +212,16 @@ fn started_deletion_is_finished_unless_the_backup_is_pinned_or_in_use() {
 fn old_unfinished_backups_are_deleted() {
     let settings = nothing();
     let age = settings.unfinished_after;
-    let of = |under_way, age| {
+    let of = |age| {
         let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
-        backups[0].state = BackupState::Unfinished { under_way, age };
+        backups[0].state = BackupState::Unfinished { age };
         decision(&settings, &backups, "20260228T090000Z")
     };
     let why = DeleteReason::Unfinished { age };
-    assert_eq!(of(false, age), RetentionDecision::Delete { why, now: true });
-    assert!(of(true, age * 9).keeps());
+    assert_eq!(of(age), RetentionDecision::Delete { why, now: true });
     let left = Duration::from_secs(1);
     assert_eq!(
-        of(false, age - left),
+        of(age - left),
         RetentionDecision::Keep([KeepReason::Unfinished { left }].into())
     );
 }
@@ -369,7 +368,6 @@ fn deletions_per_pass_are_limited_and_unusable_backups_go_first() {
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 8);
     standing(&mut backups[4], "a").complete = false;
     backups[5].state = BackupState::Unfinished {
-        under_way: false,
         age: Duration::from_secs(1_000_000),
     };
     backups[6].tombstoned = true;

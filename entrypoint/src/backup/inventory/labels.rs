@@ -93,7 +93,7 @@ fn keep_label(reason: &KeepReason) -> &'static str {
         KeepReason::Bare => "nothing to delete",
         KeepReason::Foreign(_) | KeepReason::Unread(_) => "see --json for the error",
         KeepReason::ByHand => "manual",
-        KeepReason::UnderWay | KeepReason::Unfinished { .. } => "may still finish",
+        KeepReason::Unfinished { .. } => "may still finish",
         KeepReason::Tier(_, tier, _) | KeepReason::Suspect(_, tier, _) => match tier {
             Tier::Slot => "recent",
             Tier::Hour => "hourly",

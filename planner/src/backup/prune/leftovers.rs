@@ -27,8 +27,7 @@ pub fn may_remove_leftovers(
     interval: Interval,
 ) -> bool {
     let ours = match &backup.state {
-        BackupState::Made(_) | BackupState::Bare => true,
-        BackupState::Unfinished { under_way, .. } => !under_way,
+        BackupState::Made(_) | BackupState::Bare | BackupState::Unfinished { .. } => true,
         // Never clean up a directory that is not known to belong to this cluster.
         BackupState::Foreign(_) | BackupState::Unread(_) => false,
     };

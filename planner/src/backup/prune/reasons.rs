@@ -41,8 +41,6 @@ pub enum KeepReason {
     Unread(String),
     /// Manual backups are deleted only by an operator.
     ByHand,
-    /// The backup is still running.
-    UnderWay,
     /// The backup has no manifest yet but may still get one.
     Unfinished {
         /// The time left until the backup is deleted.
@@ -105,7 +103,6 @@ impl fmt::Display for KeepReason {
             Self::Foreign(why) => write!(f, "not a valid backup of this cluster: {why}"),
             Self::Unread(why) => write!(f, "cannot be read: {why}"),
             Self::ByHand => f.write_str("manual backup"),
-            Self::UnderWay => f.write_str("in progress"),
             Self::Unfinished { left } => {
                 write!(f, "unfinished, expires in {} s", left.as_secs())
             }

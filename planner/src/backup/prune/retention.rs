@@ -175,10 +175,7 @@ fn own_keep_reasons(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<K
         BackupState::Unread(why) => reasons.push(KeepReason::Unread(why.clone())),
         // A tombstone means that the rest of the backup must be deleted.
         _ if backup.tombstoned => {}
-        BackupState::Unfinished {
-            under_way: true, ..
-        } => reasons.push(KeepReason::UnderWay),
-        BackupState::Unfinished { age, .. } => {
+        BackupState::Unfinished { age } => {
             let left = settings.unfinished_after.saturating_sub(*age);
             if !left.is_zero() {
                 reasons.push(KeepReason::Unfinished { left });
@@ -303,7 +300,7 @@ fn within_budget(
 ) -> BTreeMap<BackupId, RetentionDecision> {
     let why = |backup: &KnownBackup| match &backup.state {
         _ if backup.tombstoned => DeleteReason::Tombstoned,
-        BackupState::Unfinished { age, .. } => DeleteReason::Unfinished { age: *age },
+        BackupState::Unfinished { age } => DeleteReason::Unfinished { age: *age },
         BackupState::Made(contents) if !contents.has_complete() => DeleteReason::Hollow,
         _ => DeleteReason::Outlived,
     };
