@@ -20,7 +20,7 @@ FROM qdrant/qdrant:v1.19.0 AS official
 FROM ${RUST_IMAGE} AS compiler
 RUN apt-get update && apt-get install --yes --no-install-recommends \
         clang cmake jq libprotobuf-dev libunwind-dev pkg-config protobuf-compiler \
-    && cargo install --locked cargo-auditable@0.7.7
+    && cargo install --locked cargo-auditable@0.7.7 && cargo install --locked --features cli cargo-about@0.9.3
 # Keep symbols for panic backtraces. Use thin LTO, because fat LTO of Qdrant needs more memory than many machines have.
 ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_STRIP=debuginfo CARGO_TARGET_DIR=/target
 
@@ -33,7 +33,7 @@ FROM ours AS entrypoint-from-source
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=ours,target=/target,sharing=locked \
     find . -type f -exec touch {} + \
     && cargo auditable build --release --locked --package entrypoint && cp /target/release/entrypoint / \
-    && ci/notices.sh crates /licenses/entrypoint-crates entrypoint
+    && ci/notices.sh crates /licenses/entrypoint-crates entrypoint/Cargo.toml
 
 FROM ${ENTRYPOINT_BINARY_IMAGE} AS entrypoint-binary
 FROM scratch AS entrypoint-from-binary
@@ -83,10 +83,10 @@ COPY --from=qdrant-official /qdrant/static /
 FROM compiler AS qdrant-licenses
 RUN apt-get update && apt-get install --yes --no-install-recommends npm
 WORKDIR /build
-COPY ci/notices.sh /
+COPY ci/notices.sh ci/notices.toml /
 COPY --from=qdrant-patched /qdrant .
 # No cache mounts: the build fetches the same crates concurrently, and Cargo's lock file is outside those directories.
-RUN /notices.sh crates /licenses/qdrant-crates qdrant --features stacktrace
+RUN /notices.sh crates /licenses/qdrant-crates Cargo.toml --features stacktrace
 COPY --from=qdrant-patched /qdrant/LICENSE /qdrant/NOTIC[E] /CHANGES.md /licenses/qdrant/
 COPY --from=web-ui / /static
 RUN sbom=/static/qdrant-web-ui.spdx.json; \

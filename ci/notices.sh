@@ -1,41 +1,40 @@
 #!/usr/bin/env bash
-# Collects the license and notice files of a program's dependencies, as their authors published them. Cargo and npm
-# select and fetch the packages; nothing is compiled. OUT gets a directory for each package, and INDEX.tsv.
+# Collects the licenses and notices of a program's dependencies with cargo-about or npm; nothing is compiled. OUT gets
+# INDEX.tsv, a directory with each package's own files, and for crates LICENSES.txt.
 #
-#   ci/notices.sh crates OUT PACKAGE [CARGO_OPTION…]   the crates of a package in the current workspace
+#   ci/notices.sh crates OUT MANIFEST [--features F]   the crates of a package; run it in the package's workspace
 #   ci/notices.sh npm OUT SBOM                         the packages in the output of `npm sbom --sbom-format spdx`
 #   ci/notices.sh check OUT…                           fails unless each OUT has an index and license texts
 set -euo pipefail
 refuse() { echo "$0: $*" >&2; exit 1; }
 
-# collect FROM TO [FIND_OPTION…]: includes subdirectories, because bundled C libraries have their own licenses.
+# collect FROM TO: includes subdirectories, because bundled C libraries have their own licenses.
 collect() {
     mkdir -p "$2"
-    (cd "$1" && find . "${@:3}" -type f -regextype posix-extended \
+    (cd "$1" && find . -type f -regextype posix-extended \
         -iregex '.*/((un)?licen[cs]es?|copying|copyright|notices?|third.?party.?(notice|licen[cs]e)[a-z]*)([-._][^/]*|/[^/]*)?' \
         ! -iregex '.*\.(rs|[cm]?js|ts|map|py|sh)' -exec cp --parents --no-preserve=mode --target-directory "$2" {} +)
     rmdir --ignore-fail-on-non-empty "$2"
 }
 
 crates() {
-    local package="$1" host name source folder
-    shift
+    local host name folder
     host="$(rustc --print host-tuple)"
-    cargo tree --locked --package "$package" --edges normal --prefix none --format '{p}' "$@" >"$work/used"
-    cargo metadata --locked --format-version 1 --filter-platform "$host" "$@" | jq --rawfile used "$work/used" '
-        ($used | split("\n") | map(split(" ")[:2] | join(" "))) as $used | .workspace_members as $own
-        | .packages[] | select((.id | IN($own[]) | not) and ("\(.name) v\(.version)" | IN($used[])))' >"$work/crates"
-    jq --raw-output '[.name, .version, .license // .license_file, .repository, (.authors | join(", "))] | @tsv' \
+    cargo fetch --quiet --locked
+    cargo about generate --config "$(dirname "$0")/notices.toml" --frozen --target "$host" --format json \
+        --output-file "$work/about" --manifest-path "$@"
+    jq --raw-output '.licenses[]
+        | "=== \(.name): \([.used_by[].crate | "\(.name) \(.version)"] | unique | join(", "))\n\n\(.text)\n"' \
+        "$work/about" >"$out/LICENSES.txt"
+    # The program's own crates have no source.
+    jq '.crates[] | select(.package.source) | .package + {license}' "$work/about" >"$work/crates"
+    jq --raw-output 'select(.license == "Unknown") | .name' "$work/crates" >"$work/unknown"
+    [ ! -s "$work/unknown" ] || refuse "no license found for $(xargs <"$work/unknown"): clarify it in ci/notices.toml"
+    jq --raw-output '[.name, .version, .license, .repository, (.authors | join(", "))] | @tsv' \
         "$work/crates" >>"$out/INDEX.tsv"
-    jq --raw-output '["\(.name)-\(.version)", .source // "path", .manifest_path] | @tsv' "$work/crates" |
-        while IFS=$'\t' read -r name source folder; do
-            folder="$(dirname "$folder")"
-            # A crate in a git repository usually relies on the license at the repository's root.
-            if [[ "$source" == git+* ]]; then
-                collect "$(git -C "$folder" rev-parse --show-toplevel)" "$out/$name" -maxdepth 1
-            fi
-            collect "$folder" "$out/$name"
-        done
+    # cargo-about leaves out NOTICE files and the licenses of bundled C libraries.
+    jq --raw-output '["\(.name)-\(.version)", .manifest_path] | @tsv' "$work/crates" |
+        while IFS=$'\t' read -r name folder; do collect "$(dirname "$folder")" "$out/$name"; done
     cp "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$out/rust-standard-library.html"
 }
 

@@ -40,7 +40,7 @@ jobs:
       - name: Compute the image name
         id: name
         env:
-          MADE_OF: ${{ hashFiles('qdrant-src/pin.toml', 'patches/**', 'ci/src/patch/**', 'ci/notices.sh', 'Dockerfile') }}
+          MADE_OF: ${{ hashFiles('qdrant-src/pin.toml', 'patches/**', 'ci/src/patch/**', 'ci/notices.*', 'Dockerfile') }}
         run: echo "image=ghcr.io/${GITHUB_REPOSITORY,,}/qdrant:${MADE_OF:0:16}" >>"$GITHUB_OUTPUT"
       - name: Build the image unless it exists
         env:
