@@ -11,7 +11,8 @@ mod select;
 mod state;
 pub mod summary;
 pub mod tree;
-pub mod verify;
+pub mod unit_tests;
+mod verify;
 pub mod workshop;
 mod write;
 

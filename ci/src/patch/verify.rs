@@ -1,15 +1,12 @@
 //! `cargo ci patch verify`: checks that a tree has exactly this repository's patches, and that their tests pass.
 
-use std::process::Command;
-
 use anyhow::bail;
 
-use super::manifest::{Patch, Test};
+use super::manifest::Patch;
 use super::plan::{Parts, fingerprint};
-use super::select;
 use super::state::State;
 use super::tree::Tree;
-use crate::run;
+use super::{select, unit_tests};
 
 /// Checks the tree's patches and, with `test`, builds and runs their tests.
 ///
@@ -32,9 +29,7 @@ pub fn run(
         state.fingerprint
     );
     if test {
-        for patch in &applied {
-            print!("{}", run_tests(patch, tree, cargo_arguments)?);
-        }
+        print!("{}", unit_tests::run(&applied, tree, cargo_arguments)?);
     }
     Ok(())
 }
@@ -74,77 +69,6 @@ pub fn check_unmodified(
         );
     }
     Ok(applied)
-}
-
-/// Runs the unit tests that the patch adds to the tree, and returns a line for each selection.
-///
-/// # Errors
-/// A test fails, or a selection matches none.
-pub fn run_tests(patch: &Patch, tree: &Tree, cargo_arguments: &[String]) -> anyhow::Result<String> {
-    let (folder, mut lines) = (&patch.folder, String::new());
-    for test in &patch.manifest.test {
-        let package = &test.package;
-        let mut command = command(test, tree, cargo_arguments);
-        let done = run::run_to_exit(&mut command)?;
-        let output = String::from_utf8_lossy(&done.stdout);
-        if !done.status.success() {
-            let failed = failed(&output);
-            let why = if failed.is_empty() {
-                run::one_line(&done.stderr)
-            } else {
-                failed.join(", ")
-            };
-            bail!(
-                "{folder}: tests of {package} fail: {why}: for details, run `{}` in {}",
-                run::command_line(&command),
-                tree.root().display()
-            );
-        }
-        let ran = passed(&output);
-        // `cargo test` also succeeds when its filter matches no test.
-        if ran == 0 {
-            bail!(
-                "{folder}: no test matches {:?} in {} of {package}: fix patch.toml",
-                test.filter,
-                test.target
-            );
-        }
-        lines.push_str(&format!("{folder}: {ran} tests of {package} passed\n"));
-    }
-    Ok(lines)
-}
-
-fn command(test: &Test, tree: &Tree, cargo_arguments: &[String]) -> Command {
-    let mut command = run::cargo_in(tree.root());
-    command.args(["test", "--package", &test.package]);
-    match test.target.split_once(':') {
-        Some(("bin", name)) => command.args(["--bin", name]),
-        _ => command.arg("--lib"),
-    };
-    // Silence cargo, so that an error message does not start with a list of every compiled crate.
-    command.env("CARGO_TERM_QUIET", "true");
-    command.args(cargo_arguments).arg(&test.filter);
-    command
-}
-
-/// The number of passed tests in a test binary's output.
-fn passed(output: &str) -> usize {
-    output
-        .lines()
-        .filter_map(|line| line.strip_prefix("test result: ok. ")?.split(' ').next())
-        .filter_map(|count| count.parse::<usize>().ok())
-        .sum()
-}
-
-/// The failed test names. They follow the last `failures:` heading; the earlier one introduces captured output.
-fn failed(output: &str) -> Vec<&str> {
-    output
-        .rsplit_once("\nfailures:\n")
-        .map(|(_, end)| end)
-        .unwrap_or_default()
-        .lines()
-        .map_while(|line| line.strip_prefix("    "))
-        .collect()
 }
 
 #[cfg(test)]
@@ -293,20 +217,18 @@ mod tests {
     }
 
     #[test]
-    fn tests_that_fail_are_named_with_patch_and_tree_and_those_that_pass_are_not() {
+    fn tests_that_fail_are_named_with_their_patch_and_those_that_pass_are_not() {
         // The test prints output that looks like cargo's final list of failures.
         let tests = "#[test]\nfn good() {}\n\
              #[test]\nfn bad() { println!(\"\\nfailures:\\n    decoy\\n\"); panic!() }\n\
              #[test]\nfn worse() { panic!() }\n";
         let bench = bench(LIB, tests, &[("lib", "ours::")]).apply(Parts::All);
         let line = bench.refusal(true);
-        assert!(
-            line.starts_with(
-                "0001-ours: tests of small fail: ours::bad, ours::worse: for details, run `"
-            ),
-            "{line}"
+        assert_eq!(
+            line,
+            "0001-ours: tests of small fail: ours::bad, ours::worse: for details, run \
+             `cargo test --package=small --lib ours::` in a patched tree"
         );
-        assert!(line.ends_with(&format!("` in {}", bench.root())), "{line}");
     }
 
     #[test]
@@ -314,7 +236,7 @@ mod tests {
         let bench = bench(LIB, "fn ours() { absent() }\n", &[("lib", "ours::")]).apply(Parts::All);
         let line = bench.refusal(true);
         assert!(
-            line.starts_with("0001-ours: tests of small fail: error[")
+            line.starts_with("the patches' tests do not compile: error[")
                 && line.contains("src/ours.rs:1:")
                 && line.contains("absent"),
             "{line}"

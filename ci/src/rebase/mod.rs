@@ -16,7 +16,7 @@ use crate::patch::manifest::{self, Patch};
 use crate::patch::plan::{self, Parts, Plan, Status};
 use crate::patch::tree::Tree;
 use crate::patch::workshop::{PROFILE, Workshop};
-use crate::patch::{proof, verify};
+use crate::patch::{proof, unit_tests};
 use crate::{pin, probe, run};
 
 use report::{Failure, Report, Tests};
@@ -166,18 +166,11 @@ fn test(root: &Path, tree: &Tree, patches: &[Patch], plan: &Plan) -> anyhow::Res
     workshop.write(plan)?;
     let patched = workshop.must_build("patched")?;
     let profile = PROFILE.map(str::to_owned);
-    let unit_tests = |patch| verify::run_tests(patch, &workshop.copy, &profile);
-    let unit_tests = plan
-        .applied
-        .iter()
-        .map(unit_tests)
-        .collect::<anyhow::Result<_>>()?;
+    let unit_tests = unit_tests::run(&plan.applied, &workshop.copy, &profile)?;
     // The proofs of a retired patch must pass too, but those of a skipped one are known to fail.
-    let mut patches = patches.to_vec();
-    patches.retain(|patch| {
-        plan.refusals(Status::Skipped)
-            .all(|it| it.patch != patch.folder)
-    });
+    let patches = patches.iter().zip(&plan.outcomes);
+    let patches = patches.filter(|(_, outcome)| outcome.status != Status::Skipped);
+    let patches = Vec::from_iter(patches.map(|(patch, _)| patch.clone()));
     let run = |binary: &Path, test: &str| proof::run_one(root, binary, test);
     let proofs = proof::assess(&patches, [&patched, &plain], run)?;
     Ok(Tests { unit_tests, proofs })
