@@ -165,13 +165,18 @@ impl CollectionRestore<'_> {
             return;
         }
         let (name, client) = (self.source.name, &self.context.client);
-        if let Ok(created) = client.describe_collection(&name.0).await {
-            settings.retain(|path| created.config.pointer(path) != recorded.config.pointer(path));
-        }
+        let cause = match client.describe_collection(&name.0).await {
+            Ok(created) => {
+                settings
+                    .retain(|path| created.config.pointer(path) != recorded.config.pointer(path));
+                String::new()
+            }
+            Err(error) => format!(" ({error})"),
+        };
         if !settings.is_empty() {
             tracing::warn!(
                 event = events::WARNING,
-                "Qdrant did not confirm these settings of the restored collection {name}: {}; check them, and set them again if needed",
+                "Qdrant did not confirm these settings of the restored collection {name}{cause}: {}; check them, and set them again if needed",
                 settings.join(", ")
             );
         }
