@@ -63,11 +63,6 @@ impl Task {
         }
     }
 
-    pub(super) fn variable(&self, wanted: &str) -> Option<&str> {
-        let (_, value) = self.env.iter().find(|(name, _)| name == wanted)?;
-        Some(value)
-    }
-
     /// The percentage of the task's limited storage that is in use.
     ///
     /// # Errors

@@ -108,6 +108,11 @@ impl Task {
         checks.health(health::in_grace(self.launched.elapsed(), grace))
     }
 
+    pub(super) fn variable(&self, wanted: &str) -> Option<&str> {
+        let (_, value) = self.env.iter().find(|(name, _)| name == wanted)?;
+        Some(value)
+    }
+
     pub(super) fn set_checks(&self, checks: Checks) {
         lock(&self.liveness).checks = checks;
     }

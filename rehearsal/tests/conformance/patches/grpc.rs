@@ -1,4 +1,4 @@
-//! Builds and sends gRPC requests by hand, so that a test can choose their headers, delay them or repeat them.
+//! Sends raw gRPC requests, so that a test can choose their headers, delay them or repeat them.
 
 use std::net::Ipv4Addr;
 
