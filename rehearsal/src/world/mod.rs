@@ -396,15 +396,15 @@ impl World {
         let mut since: Option<f64> = None;
         let still = timing::STILL.as_secs_f64();
         let what = format!("a stable cluster of {members} members");
+        // Qdrant promotes one learner at a time, so a large cluster needs longer.
+        let bound = timing::REST.mul_f64((members as f64 / 10.0).max(1.0));
         let sample = self
-            .until(&what, timing::REST, |sample| {
-                match at_rest(sample, members) {
-                    Ok(()) if sample.at - *since.get_or_insert(sample.at) >= still => Ok(()),
-                    Ok(()) => bail!("the cluster is not stable for long enough yet"),
-                    Err(complaint) => {
-                        since = None;
-                        Err(complaint)
-                    }
+            .until(&what, bound, |sample| match at_rest(sample, members) {
+                Ok(()) if sample.at - *since.get_or_insert(sample.at) >= still => Ok(()),
+                Ok(()) => bail!("the cluster is not stable for long enough yet"),
+                Err(complaint) => {
+                    since = None;
+                    Err(complaint)
                 }
             })
             .await?;
