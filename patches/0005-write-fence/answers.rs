@@ -206,10 +206,10 @@ mod tests {
             missing.sort_unstable();
             missing
         };
-        assert_eq!(lacking(&[(1, Active), (2, Active)]), []);
+        assert!(lacking(&[(1, Active), (2, Active)]).is_empty());
         // A failed replica is required until Raft marks it Dead, and so is one that was added in the meantime.
         assert_eq!(lacking(&[(1, Active), (3, Active), (4, Initializing)]), [3, 4]);
         // The target of a transfer gets the write from the source.
-        assert_eq!(lacking(&[(1, Active), (3, Dead), (4, Partial)]), []);
+        assert!(lacking(&[(1, Active), (3, Dead), (4, Partial)]).is_empty());
     }
 }
