@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::grpc::{Call, FAILED_PRECONDITION, Message};
+use super::grpc::{APPLIED, Call, DEADLINE_EXCEEDED, FAILED_PRECONDITION, Message};
 use super::peers::{Peer, catch_up, cluster, promptly, stays_pending};
 use super::tap::method;
 use crate::subject::{Lab, s};
@@ -66,6 +66,18 @@ async fn a_target_does_not_wait_for_an_aborted_transfer(lab: Lab) {
     assert_eq!(promptly(late.forward()).await.code(), FAILED_PRECONDITION);
 }
 
+/// The listed transfer may be an earlier one, which the entries that the target lacks restart with an empty replica.
+async fn a_target_that_is_behind_does_not_accept_a_transfer(lab: Lab) {
+    let peers = with_a_key(&lab).await;
+    let mut starts = peers[1].tap.hold(method("Initiate"));
+    peers[0].change("replicate_shard", route("snapshot")).await;
+    let start = starts.next().await;
+    catch_up(&peers).await;
+    let mut ahead = start.call.clone().with(APPLIED, u32::MAX);
+    ahead.headers.remove("grpc-timeout");
+    assert_eq!(peers[1].send(&ahead).await.code(), DEADLINE_EXCEEDED);
+}
+
 async fn deleting_a_key_aborts_its_transfers(lab: Lab) {
     let peers = with_a_key(&lab).await;
     let mut starts = peers[1].tap.hold(method("Initiate"));
@@ -81,5 +93,6 @@ super::proofs!("unlocked-transfers": [
     a_key_is_created_while_a_wal_delta_is_sent,
     a_key_is_created_while_a_target_waits_for_its_state,
     a_target_does_not_wait_for_an_aborted_transfer,
+    a_target_that_is_behind_does_not_accept_a_transfer,
     deleting_a_key_aborts_its_transfers,
 ]);
