@@ -27,8 +27,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// so it must not change.
 const AGAIN: &str = "The copies of this shard changed while it was written to";
 
-/// The error for a write that timed out waiting for Raft. It does not mean that another replica has failed.
-const UNDECIDED: &str = "Timed out waiting for consensus to deactivate failed replicas";
+/// Part of the error for a write that timed out waiting for Raft. Nodes of earlier releases match this text, and without
+/// it would deactivate the healthy replica that reports it, so it must not change.
+const UNDECIDED: &str = "The cluster did not decide whether those are dead who do not answer";
 
 /// Whether the write has to be sent again because the replicas have changed.
 pub(super) fn is_again(error: &CollectionError) -> bool {
@@ -73,8 +74,8 @@ impl ShardReplicaSet {
 
     fn undecided(&self, peers: &[PeerId]) -> CollectionError {
         CollectionError::service_error(format!(
-            "{UNDECIDED} on peers {peers:?} (shard {}:{}, timeout {DECISION:?}). Consistency of this update is not \
-             guaranteed. Please retry",
+            "Timed out waiting for consensus to deactivate failed replicas on peers {peers:?} (shard {}:{}, timeout \
+             {DECISION:?}). {UNDECIDED}. Consistency of this update is not guaranteed. Please retry",
             self.collection_id, self.shard_id,
         ))
     }
@@ -211,5 +212,11 @@ mod tests {
         assert_eq!(lacking(&[(1, Active), (3, Active), (4, Initializing)]), [3, 4]);
         // The target of a transfer gets the write from the source.
         assert!(lacking(&[(1, Active), (3, Dead), (4, Partial)]).is_empty());
+    }
+
+    #[test]
+    fn errors_keep_the_texts_that_earlier_releases_match() {
+        assert_eq!(AGAIN, "The copies of this shard changed while it was written to");
+        assert_eq!(UNDECIDED, "The cluster did not decide whether those are dead who do not answer");
     }
 }
