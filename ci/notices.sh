@@ -8,17 +8,17 @@
 set -euo pipefail
 refuse() { echo "$0: $*" >&2; exit 1; }
 
-# collect FROM TO: includes subdirectories, because bundled C libraries have their own licenses.
+# collect FROM TO [FIND_OPTION…]: includes subdirectories, because bundled C libraries have their own licenses.
 collect() {
     mkdir -p "$2"
-    (cd "$1" && find . -type f -regextype posix-extended \
+    (cd "$1" && find . "${@:3}" -type f -regextype posix-extended \
         -iregex '.*/((un)?licen[cs]es?|copying|copyright|notices?|third.?party.?(notice|licen[cs]e)[a-z]*)([-._][^/]*|/[^/]*)?' \
         ! -iregex '.*\.(rs|[cm]?js|ts|map|py|sh)' -exec cp --parents --no-preserve=mode --target-directory "$2" {} +)
     rmdir --ignore-fail-on-non-empty "$2"
 }
 
 crates() {
-    local host name folder
+    local host name source folder
     host="$(rustc --print host-tuple)"
     cargo fetch --quiet --locked
     cargo about generate --config "$(dirname "$0")/notices.toml" --frozen --target "$host" --format json \
@@ -33,8 +33,15 @@ crates() {
     jq --raw-output '[.name, .version, .license, .repository, (.authors | join(", "))] | @tsv' \
         "$work/crates" >>"$out/INDEX.tsv"
     # cargo-about leaves out NOTICE files and the licenses of bundled C libraries.
-    jq --raw-output '["\(.name)-\(.version)", .manifest_path] | @tsv' "$work/crates" |
-        while IFS=$'\t' read -r name folder; do collect "$(dirname "$folder")" "$out/$name"; done
+    jq --raw-output '["\(.name)-\(.version)", .source, .manifest_path] | @tsv' "$work/crates" |
+        while IFS=$'\t' read -r name source folder; do
+            folder="$(dirname "$folder")"
+            # A crate in a git repository usually relies on the license at the repository's root.
+            if [[ "$source" == git+* ]]; then
+                collect "$(git -C "$folder" rev-parse --show-toplevel)" "$out/$name" -maxdepth 1
+            fi
+            collect "$folder" "$out/$name"
+        done
     cp "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$out/rust-standard-library.html"
 }
 

@@ -88,11 +88,12 @@ jobs:
           name: qdrant-amd64
           path: out
       # The runner includes rustup, so no third-party action is needed to install Rust.
-      - name: Install the Dockerfile's Rust version, Qdrant's libraries, promtool, HAProxy and restic
+      - name: Install the Dockerfile's Rust version and cargo-about, Qdrant's libraries, promtool, HAProxy and restic
         run: |
           rust="$(sed -n 's/^FROM rust:\([0-9.]*\).*/\1/p' Dockerfile)"
           rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
           rustup default "$rust"
+          cargo install --locked --features cli "$(grep -o 'cargo-about@[0-9.]*' Dockerfile)"
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends haproxy libunwind8 prometheus restic
           # If user-mode-linux cannot be installed, the NFS lane is skipped.
