@@ -1,5 +1,5 @@
 # Checks for a new Qdrant release, and whether our patches and probes still match Qdrant's development branch. The
-# daily run only checks that they apply, which takes seconds; the weekly run also builds and runs the patches' tests.
+# daily run only checks that they apply, which takes seconds; weekly and manual runs also run the patches' tests.
 # A new release or a failure opens a pull request with the report as its description, for a maintainer to review.
 name: upstream
 
@@ -28,12 +28,14 @@ jobs:
           persist-credentials: false
       - name: Reports
         env:
-          TEST: ${{ github.event.schedule == '17 4 * * 0' && '--test' || '' }}
-          # Debug info would fill the runner's disk.
+          TEST: ${{ github.event.schedule != '17 4 * * 1-6' && '--test' || '' }}
+          # Debug info and incremental builds would fill the runner's disk.
           CARGO_INCREMENTAL: "0"
           CARGO_PROFILE_DEV_DEBUG: "0"
         run: |
           if [ -n "$TEST" ]; then
+            # A runner has only 14 GB of free disk space; delete unused toolchains to get more.
+            sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
             rustup update stable
             sudo apt-get update
             sudo apt-get install --yes --no-install-recommends clang cmake libprotobuf-dev libunwind-dev pkg-config protobuf-compiler strace
@@ -84,6 +86,7 @@ jobs:
       - name: Pull requests
         env:
           GH_TOKEN: ${{ github.token }}
+          TESTED: ${{ github.event.schedule != '17 4 * * 1-6' }}
           RUN: ${{ github.server_url }}/${{ github.repository }}/actions/runs/${{ github.run_id }}
         run: |
           gh auth setup-git
@@ -105,10 +108,11 @@ jobs:
               git push --quiet --force-with-lease="refs/heads/$branch:$tip" origin "$branch"
             fi
             number="$(gh pr list --head "$branch" --state open --json number --jq '.[0].number // empty')"
-            if [ -n "$number" ]; then
-              gh pr edit "$number" --title "$title" --body-file body.md || failed=1
-            else
+            if [ -z "$number" ]; then
               gh pr create --head "$branch" --title "$title" --body-file body.md || failed=1
+            elif [ "$TESTED" = true ]; then
+              # A daily run must not replace the results of the tests.
+              gh pr edit "$number" --title "$title" --body-file body.md || failed=1
             fi
             git switch --quiet --detach "$base"
           }
@@ -126,6 +130,7 @@ jobs:
             if [ "$name" = dev ]; then
               if [ "$verdict" = "all checks passed" ]; then continue; fi
             else
+              [ "$TESTED" = true ] || verdict="$verdict; not built or tested"
               cargo ci pin set "$name" >>"reports/$name.log" 2>&1 || verdict="$verdict; the pin could not be set"
               cargo ci pin resolve >>"reports/$name.log" 2>&1 || verdict="$verdict; digests are missing"
             fi

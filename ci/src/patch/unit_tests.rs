@@ -43,10 +43,8 @@ fn build(tests: &[&Test], tree: &Tree, cargo_arguments: &[String]) -> anyhow::Re
     let done = run::run_to_exit(command.args(selection).args(cargo_arguments))?;
     ensure!(
         done.status.success(),
-        "the patches' tests do not compile: {}: for details, run `{}` in {}",
-        run::one_line(&done.stderr),
-        run::command_line(&command),
-        tree.root().display()
+        "the patches' tests do not compile: {}",
+        run::one_line(&done.stderr)
     );
     let lines = done.stdout.split(|byte| *byte == b'\n');
     Ok(Vec::from_iter(

@@ -166,7 +166,8 @@ fn test(root: &Path, tree: &Tree, patches: &[Patch], plan: &Plan) -> anyhow::Res
     workshop.write(plan)?;
     let patched = workshop.must_build("patched")?;
     let profile = PROFILE.map(str::to_owned);
-    let unit_tests = unit_tests::run(&plan.applied, &workshop.copy, &profile)?;
+    let unit_tests =
+        unit_tests::run(&plan.applied, &workshop.copy, &profile).map_err(Failure::from);
     // The proofs of a retired patch must pass too, but those of a skipped one are known to fail.
     let patches = patches.iter().zip(&plan.outcomes);
     let patches = patches.filter(|(_, outcome)| outcome.status != Status::Skipped);

@@ -32,11 +32,11 @@ pub struct Report {
     pub tests: Option<Result<Tests, Failure>>,
 }
 
-/// The results for a release that compiles and passes the patches' unit tests.
+/// The results for a release that compiles.
 #[derive(Debug, Serialize)]
 pub struct Tests {
-    /// A line for each selection of unit tests.
-    pub unit_tests: String,
+    /// A line for each selection of unit tests, or the first failure.
+    pub unit_tests: Result<String, Failure>,
     /// Whether each patch is still needed.
     pub proofs: Vec<proof::Finding>,
 }
@@ -59,8 +59,16 @@ impl Report {
             .iter()
             .all(|hook| hook.verdict == Verdict::Applied)
             && self.probes.iter().all(|probe| probe.holds)
-            && !matches!(self.tests, Some(Err(_)))
+            && !self.tests_fail()
             && self.proofs().iter().all(|it| it.need.holds())
+    }
+
+    /// Whether the build or a unit test failed.
+    fn tests_fail(&self) -> bool {
+        match &self.tests {
+            Some(Ok(tests)) => tests.unit_tests.is_err(),
+            other => other.is_some(),
+        }
     }
 
     fn proofs(&self) -> &[proof::Finding] {
@@ -105,7 +113,7 @@ impl Report {
                 "Adapt the entrypoint to each change under Probes, then the probe.",
             ),
             (
-                matches!(self.tests, Some(Err(_))),
+                self.tests_fail(),
                 "tests fail",
                 "Fix the build error or the test under Tests.",
             ),
@@ -126,6 +134,11 @@ impl Report {
         }
         if problems.is_empty() {
             problems.push("all checks passed".to_owned());
+            if self.tests.is_none() {
+                actions.push_str(
+                    "* Run this check with `--test`: a patch can apply and yet have no effect.\n",
+                );
+            }
             actions.push_str("* Build this source and run the scenarios on it (docs/upstream.md). They were not run.\n");
         }
         let is_applied = |patch: &str| {
@@ -191,12 +204,15 @@ impl Report {
         writeln!(out, "\n## Tests\n")?;
         match &self.tests {
             None => writeln!(out, "Not run."),
-            Some(Ok(tests)) => writeln!(
-                out,
-                "{}\n```\n{}```",
-                proof::list(&tests.proofs),
-                tests.unit_tests
-            ),
+            Some(Ok(tests)) => {
+                let proofs = proof::list(&tests.proofs);
+                match &tests.unit_tests {
+                    Ok(lines) => writeln!(out, "{proofs}\n```\n{lines}```"),
+                    Err(Failure(why)) => {
+                        writeln!(out, "{proofs}\nUnit tests FAILED.\n\n```\n{why}\n```")
+                    }
+                }
+            }
             Some(Err(Failure(output))) => writeln!(out, "FAILED.\n\n```\n{output}\n```"),
         }
     }
@@ -365,7 +381,7 @@ mod tests {
         ] {
             let patch = "0001-flush".to_owned();
             report.tests = Some(Ok(Tests {
-                unit_tests: String::new(),
+                unit_tests: Ok(String::new()),
                 proofs: vec![proof::Finding { patch, need }],
             }));
             assert_eq!(report.passed(), passed);
@@ -387,5 +403,20 @@ mod tests {
         assert!(report.passed());
         report.tests = Some(Err(anyhow::anyhow!("1 failed").into()));
         assert!(!report.passed());
+    }
+
+    #[test]
+    fn a_failed_unit_test_does_not_hide_the_proofs() {
+        let mut report = report();
+        report.hooks.truncate(1);
+        report.probes.truncate(1);
+        let (patch, need) = ("0001-flush".to_owned(), proof::Need::FixedUpstream);
+        report.tests = Some(Ok(Tests {
+            unit_tests: Err(anyhow::anyhow!("1 failed").into()),
+            proofs: vec![proof::Finding { patch, need }],
+        }));
+        let markdown = report.markdown();
+        assert!(!report.passed());
+        assert!(markdown.contains("fixed upstream") && markdown.contains("1 failed"));
     }
 }
