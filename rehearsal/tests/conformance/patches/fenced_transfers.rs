@@ -46,11 +46,18 @@ async fn a_started_or_restarted_transfer_refuses_earlier_batches(lab: Lab) {
     assert!(peers[TARGET].fence().await > before);
 
     let mut starts = peers[TARGET].tap.hold(method("Initiate"));
-    request(&peers, "restart_transfer", "snapshot").await;
-    let start = starts.next().await;
-    peers[TARGET].catch_up().await;
-    let late = batch.forward().await;
-    assert!(late.apply_first() > Some(batch.call.applied()), "{late:?}");
+    // A target that waits for a snapshot refuses every write, but one that waits for records needs its fence.
+    let mut restart = async |method| {
+        request(&peers, "restart_transfer", method).await;
+        let start = starts.next().await;
+        peers[TARGET].catch_up().await;
+        let late = batch.forward().await;
+        assert!(late.apply_first() > Some(batch.call.applied()), "{late:?}");
+        start
+    };
+    let _replaced = restart("snapshot").await;
+    let start = restart("stream_records").await;
+    drop(batches);
     start.pass().await;
     assert_replicated(&peers).await;
 }
