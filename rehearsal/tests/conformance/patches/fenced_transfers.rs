@@ -1,14 +1,15 @@
 //! Tests that `write-fence` keeps the requests and proposals of one transfer from affecting a later one.
 
+use anyhow::ensure;
 use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::grpc::{APPLIED, Call, FAILED_PRECONDITION, Message, NUMBER, OK, ORDER};
 use super::peers::{Peer, catch_up, cluster, place, promptly, route, stays_pending};
-use super::strace::slow_down_consensus;
+use super::strace::{delay_consensus, slow_down_consensus};
 use super::tap::method;
 use crate::cluster::points;
-use crate::subject::{Lab, s};
+use crate::subject::{Lab, s, until};
 
 const POINTS: u64 = 10;
 /// The indexes of the three nodes. The leader holds no replica, so the source's proposals pass through a tap.
@@ -163,6 +164,36 @@ async fn a_late_finish_does_not_end_a_restarted_transfer(lab: Lab) {
     assert_replicated(&peers).await;
 }
 
+/// The earlier transfer completes after the source has received the restart, and before it has applied it.
+async fn a_source_drops_the_finish_of_a_transfer_that_it_has_just_restarted(lab: Lab) {
+    let peers = with_points(&lab).await;
+    let mut last_steps = peers[TARGET].tap.hold(method("WaitOnConsensusCommit"));
+    request(&peers, "move_shard", "stream_records").await;
+    let last_step = last_steps.next().await;
+    drop(last_steps);
+    let mut starts = peers[TARGET].tap.hold(method("Initiate"));
+    let lag = peers[SOURCE].lag();
+    request(&peers, "restart_transfer", "snapshot").await;
+    // The source saves its commit index by renaming a file, and then applies the entry.
+    let Some(slow) = delay_consensus(&peers[SOURCE], "/rename", "1s") else {
+        return;
+    };
+    drop(lag);
+    until("the source saves its commit index", s(10), async || {
+        ensure!(slow.calls().contains("rename"), "no file was renamed");
+        Ok(())
+    })
+    .await;
+    last_step.pass().await;
+    let start = starts.next().await;
+    drop(slow);
+    peers[SOURCE].catch_up().await;
+    catch_up(&peers).await;
+    assert_eq!(peers[LEADER].transfers().await, 1);
+    start.pass().await;
+    assert_replicated(&peers).await;
+}
+
 /// The source's own write reaches a Partial target too, and the two may overtake each other.
 async fn forwarded_writes_are_numbered_separately(lab: Lab) {
     let peers = with_points(&lab).await;
@@ -225,6 +256,7 @@ super::proofs!("write-fence": [
     a_restarted_source_refuses_writes_until_its_transfer_is_restarted,
     a_restarted_source_refuses_writes_until_its_transfer_is_finished,
     a_late_finish_does_not_end_a_restarted_transfer,
+    a_source_drops_the_finish_of_a_transfer_that_it_has_just_restarted,
     forwarded_writes_are_numbered_separately,
     a_late_snapshot_does_not_replace_a_replica,
     a_restarted_transfer_ends_the_download_of_the_earlier_one,

@@ -55,14 +55,17 @@ impl Drop for Tracer {
 /// Pauses the thread that applies Raft entries whenever it has woken another thread. That widens the gap between an
 /// entry's effects and its being applied.
 pub fn slow_down_consensus(node: &Node) -> Option<Tracer> {
+    delay_consensus(node, "futex,write", "100ms")
+}
+
+/// Pauses the thread that applies Raft entries after each of these system calls.
+pub fn delay_consensus(node: &Node, calls: &str, time: &str) -> Option<Tracer> {
     let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
     let is_consensus = |thread: &fs::DirEntry| {
         fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "consensus\n")
     };
     let thread = threads.map(Result::unwrap).find(is_consensus).unwrap();
-    let options = [
-        "--trace=futex,write",
-        "--inject=futex,write:delay_exit=100ms",
-    ];
-    Tracer::attach(thread.file_name().to_str().unwrap(), &options)
+    let trace = format!("--trace={calls}");
+    let inject = format!("--inject={calls}:delay_exit={time}");
+    Tracer::attach(thread.file_name().to_str().unwrap(), &[&trace, &inject])
 }
