@@ -23,8 +23,8 @@ pub fn run(patches: &[Patch], tree: &Tree, cargo_arguments: &[String]) -> anyhow
         for test in &patch.manifest.test {
             let folder = &patch.folder;
             let ran = run_one(test, &artifacts).with_context(|| folder.clone())?;
-            let package = &test.package;
-            lines.push_str(&format!("{folder}: {ran} tests of {package} passed\n"));
+            let (package, filter) = (&test.package, &test.filter);
+            lines.push_str(&format!("{folder}: {filter} in {package}: {ran} passed\n"));
         }
     }
     Ok(lines)

@@ -52,7 +52,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let tree = Tree::open(wanted.path())?;
     let pinned = match (&options.pinned, &wanted) {
         (Some(folder), _) => Ok(Source::Given(folder.clone())),
-        (None, Source::Extracted(_)) => Source::new(&options.tree, pinned_tag),
+        (None, Source::Extracted(..)) => Source::new(&options.tree, pinned_tag),
         // Using this checkout as the pinned release too would compare it with itself and never find a difference.
         (None, Source::Given(folder)) => Err(anyhow!(
             "{} has no history to extract {pinned_tag} from: pass --pinned DIR, or use a clone",
@@ -65,21 +65,18 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let findings = probe::check_all(&probe::read_all(&root.join("patches/probes"))?, &tree)?;
     // If the interface cannot be read, the report still contains the results for hooks and probes.
     let now = Surface::of(&tree).with_context(|| format!("read {}", options.tag));
-    let (rust, git_dependencies) = match &now {
-        Ok(now) => (Some(now.rust.clone()), Some(now.git_dependencies.clone())),
-        Err(_) => (None, None),
-    };
     let differences = now
         .and_then(|now| Ok(now.against(&Surface::of(&Tree::open(pinned?.path())?)?)))
         .map_err(Failure::from);
     let mut report = Report {
-        tag: options.tag.clone(),
+        tag: match &wanted {
+            Source::Extracted(_, commit) => format!("{} ({commit:.10})", options.tag),
+            Source::Given(_) => options.tag.clone(),
+        },
         pinned: pinned_tag.clone(),
         patches: plan.outcomes.clone(),
         hooks: plan.assessments.clone(),
         probes: findings,
-        rust,
-        git_dependencies,
         differences,
         tests: None,
     };
@@ -101,7 +98,8 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
 /// The source of one release: a checkout given by the user, or a tree extracted from a clone.
 enum Source {
     Given(PathBuf),
-    Extracted(TempDir),
+    /// The tree and its commit.
+    Extracted(TempDir, String),
 }
 
 impl Source {
@@ -148,13 +146,13 @@ impl Source {
         )
         .context("unpack the source")?;
         fs::remove_file(&archive).context("remove the archive")?;
-        Ok(Self::Extracted(taken))
+        Ok(Self::Extracted(taken, commit))
     }
 
     fn path(&self) -> &Path {
         match self {
             Self::Given(path) => path,
-            Self::Extracted(folder) => folder.path(),
+            Self::Extracted(folder, _) => folder.path(),
         }
     }
 }
@@ -281,7 +279,7 @@ mod tests {
             );
             assert!(matches!(
                 Source::new(folder, "HEAD").unwrap(),
-                Source::Extracted(_)
+                Source::Extracted(..)
             ));
             return;
         }

@@ -12,7 +12,7 @@ use crate::probe::Finding;
 /// The results of checking one Qdrant release.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// The tag or branch that was checked.
+    /// The tag or branch that was checked, and its commit if known.
     pub tag: String,
     /// The pinned tag that the checked release is compared with.
     pub pinned: String,
@@ -22,10 +22,6 @@ pub struct Report {
     pub hooks: Vec<Assessment>,
     /// One result for each probe.
     pub probes: Vec<Finding>,
-    /// The minimum supported Rust version; `None` if it could not be read.
-    pub rust: Option<String>,
-    /// The dependencies that come from git repositories; `None` if they could not be read.
-    pub git_dependencies: Option<Vec<String>>,
     /// The differences from the pinned release, or the reason why the comparison failed.
     pub differences: Result<Vec<Difference>, Failure>,
     /// The results of the patches' tests; `None` if they were not run.
@@ -139,7 +135,8 @@ impl Report {
                     "* Run this check with `--test`: a patch can apply and yet have no effect.\n",
                 );
             }
-            actions.push_str("* Build this source and run the scenarios on it (docs/upstream.md). They were not run.\n");
+            actions.push_str("* To move to this release, follow \"Move the pin\" in docs/upstream.md; the scenarios were not run. \
+                 A development branch needs no action.\n");
         }
         let is_applied = |patch: &str| {
             self.patches
@@ -181,12 +178,6 @@ impl Report {
             )?;
         }
         writeln!(out, "\n## Against {}\n", self.pinned)?;
-        if let Some(rust) = &self.rust {
-            writeln!(out, "* compiler: at least {rust}")?;
-        }
-        if let Some(from) = &self.git_dependencies {
-            writeln!(out, "* from git: {}", listed(from))?;
-        }
         match &self.differences {
             Ok(differences) => {
                 for one in differences {
@@ -292,8 +283,6 @@ mod tests {
                     detail: "`/readyz` is not there; relied on: readiness checks".to_owned(),
                 },
             ],
-            rust: Some("1.97".to_owned()),
-            git_dependencies: Some(vec!["https://a/b#c".to_owned()]),
             differences: Ok(vec![Difference {
                 what: "arguments",
                 new: vec!["--new".to_owned()],

@@ -13,9 +13,9 @@ use crate::toml_line;
 #[derive(Debug, Default)]
 pub struct Surface {
     /// The minimum supported Rust version.
-    pub rust: String,
+    rust: BTreeSet<String>,
     /// Dependencies that come from a git repository instead of crates.io.
-    pub git_dependencies: Vec<String>,
+    git_dependencies: BTreeSet<String>,
     settings: BTreeSet<String>,
     arguments: BTreeSet<String>,
     endpoints: BTreeSet<String>,
@@ -24,7 +24,7 @@ pub struct Surface {
 /// The additions and removals in one category.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// The category: settings, arguments or endpoints.
+    /// The category, such as arguments or endpoints.
     pub what: &'static str,
     /// Entries that exist only in the checked release.
     pub new: Vec<String>,
@@ -49,8 +49,8 @@ impl Surface {
             .unwrap_or("unspecified")
             .to_owned();
         Ok(Self {
-            rust,
-            git_dependencies: git_dependencies(&text("Cargo.lock")?),
+            rust: [rust].into(),
+            git_dependencies: git_dependencies(&text("Cargo.lock")?).into_iter().collect(),
             settings: settings(&text("config/config.yaml")?),
             arguments: arguments(&text("src/main.rs")?),
             endpoints: endpoints(tree)?,
@@ -63,6 +63,12 @@ impl Surface {
             ("settings of config.yaml", &self.settings, &other.settings),
             ("arguments", &self.arguments, &other.arguments),
             ("endpoints", &self.endpoints, &other.endpoints),
+            ("minimum Rust version", &self.rust, &other.rust),
+            (
+                "dependencies from git",
+                &self.git_dependencies,
+                &other.git_dependencies,
+            ),
         ]
         .into_iter()
         .map(|(what, now, then)| Difference {
