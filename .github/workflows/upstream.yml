@@ -110,8 +110,8 @@ jobs:
             number="$(gh pr list --head "$branch" --state open --json number --jq '.[0].number // empty')"
             if [ -z "$number" ]; then
               gh pr create --head "$branch" --title "$title" --body-file body.md || failed=1
-            elif [ "$TESTED" = true ]; then
-              # A daily run must not replace the results of the tests.
+            elif [ "$TESTED" = true ] || [[ "$title" != *"all checks passed"* ]]; then
+              # A daily run that passes must not replace the results of the tests.
               gh pr edit "$number" --title "$title" --body-file body.md || failed=1
             fi
             git switch --quiet --detach "$base"

@@ -66,7 +66,7 @@ async fn a_target_does_not_wait_for_an_aborted_transfer(lab: Lab) {
     assert_eq!(promptly(late.forward()).await.code(), FAILED_PRECONDITION);
 }
 
-/// The listed transfer may be an earlier one, which the entries that the target lacks restart with an empty replica.
+/// A lagging target may still list an earlier transfer. It empties its replica when it applies the restart.
 async fn a_target_that_is_behind_does_not_accept_a_transfer(lab: Lab) {
     let peers = with_a_key(&lab).await;
     let mut starts = peers[1].tap.hold(method("Initiate"));
