@@ -106,6 +106,27 @@ fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
     );
 }
 
+#[test]
+fn a_drain_does_not_finish_moving_the_only_replica_to_a_stopping_task() {
+    let mut view = good();
+    unhold(&mut view, 0, TWO);
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    let (shard, from, to) = (shard(0), ONE, FOUR);
+    view.assume(&RepairAction::MoveReplica {
+        shard: shard.clone(),
+        from,
+        to,
+    });
+    ends(&mut view, FOUR);
+    let abort = RepairAction::AbortTransfer { shard, from, to };
+    let changes: Vec<Change> = vec![
+        // The target may outlive the source.
+        (|v| ends(v, ONE), Refusal::Healthy),
+        (|v| collection(v).transfers[0].sync = true, Refusal::Healthy),
+    ];
+    check(&view, |view| may(view, abort.clone()), changes);
+}
+
 /// Qdrant lists replicas of both shards on peer 9, which is no longer a Raft member.
 fn left_behind() -> ClusterView {
     let mut view = good();

@@ -77,13 +77,14 @@ pub(crate) fn should_abort(
         || transfer.stalled >= settings.stall_timeout
 }
 
-/// Whether the target is shutting down and an eligible peer has the shard, so the new replica would just be dropped.
+/// Whether the target is shutting down and the shard is safer elsewhere. For a move, a draining peer is safer too: it
+/// keeps running, but would lose its replica when the move ends.
 fn is_pointless(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
     let stopping = view.peers.get(&transfer.to).is_some_and(Peer::is_stopping);
+    let safer = |peer: &Peer| peer.is_eligible() || (!transfer.sync && !peer.details.ending);
     stopping
-        && view.shard(shard).is_some_and(|replica_set| {
-            has_replacement_on(view, replica_set, transfer.to, Peer::is_eligible)
-        })
+        && (view.shard(shard))
+            .is_some_and(|replica_set| has_replacement_on(view, replica_set, transfer.to, safer))
 }
 
 /// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
