@@ -22,8 +22,10 @@ pub fn begun(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairActio
             let Some(replica_set) = view.shard(shard) else {
                 return;
             };
+            // A failed replica on a draining peer counts too: if Qdrant recovers it, the drain must not move it.
+            let may_recover = |peer: &Peer| !peer.liveness.is_dead() && !peer.details.ending;
             let holders = replica_set.replicas.keys();
-            let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_stay));
+            let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_recover));
             if !replica_set.replicas.contains_key(to) && holders.count() >= wanted(view, shard) {
                 extra.entry(shard.clone()).or_default().replicas += 1;
             }

@@ -132,6 +132,16 @@ pub(crate) fn min_remaining_replicas(factor: u32, view: &ClusterView) -> usize {
     desired_replicas(factor, peers).max(1)
 }
 
+/// The replication factor by which a drain decides whether to move or drop the replica on `from`. Replicas beyond the
+/// collection's `factor` are the user's unless the controller created them, so a healthy one is moved if it can be.
+pub(crate) fn drain_factor(view: &ClusterView, name: &ShardRef, from: PeerId, factor: u32) -> u32 {
+    let is_healthy = |shard| ShardHealth::of(view, shard).healthy.contains(&from);
+    match view.shard(name).is_some_and(is_healthy) && !view.service.extra.contains_key(name) {
+        true => u32::MAX,
+        false => factor,
+    }
+}
+
 /// The shard's replica count in each zone, excluding lost replicas and the one on `without`. Peers with an unknown
 /// zone are grouped under `None`.
 pub(crate) fn crowd<'a>(

@@ -628,6 +628,7 @@ fn an_update_to_smaller_tasks_needs_room_for_all_replicas_on_the_new_tasks() {
 fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_missing() {
     let mut view = good();
     unhold(&mut view, 0, TWO);
+    unhold(&mut view, 1, TWO);
     hold(&mut view, 1, THREE, true);
     assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
     for peer in [TWO, THREE, FOUR, FIVE] {
@@ -658,6 +659,18 @@ fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_
         matches!(refusal, Err(Refusal::DoesNotFit(..))),
         "{refusal:?}"
     );
+}
+
+#[test]
+fn a_replica_beyond_the_replication_factor_must_fit_too() {
+    let mut view = good();
+    collection(&mut view).factor = 1;
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    full_disks(&mut view);
+    assert!(matches!(
+        drain_peer_two(&view),
+        Err(Refusal::DoesNotFit(..))
+    ));
 }
 
 fn resize(view: &mut ClusterView, bytes: Option<u64>) {

@@ -232,6 +232,11 @@ fn only_replicas_created_beyond_the_desired_count_are_extra() {
     assert_eq!(begun(&view, &replicate(TWO), &none), none);
     // Whichever replica is dropped, the extra one takes its place.
     assert_eq!(begun(&view, &drop_from(TWO), &one), none);
+    // Qdrant may recover a failed replica while its peer is draining.
+    let mut draining = good();
+    hold(&mut draining, 0, TWO, false);
+    draining.peers.get_mut(&TWO).unwrap().leaving = true;
+    assert_eq!(begun(&draining, &replicate(FOUR), &none), one);
     view.peers.get_mut(&TWO).unwrap().liveness = super::guards::dead(Duration::ZERO);
     assert_eq!(begun(&view, &replicate(FOUR), &none), none);
 

@@ -10,6 +10,7 @@ use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
 };
+use planner::repair::extra_copies::ExtraReplicaCount;
 use planner::repair::guard::{self, Refusal};
 use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use planner::repair::missing_writes::MissingData;
@@ -466,6 +467,8 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
     let mut view = good();
     view.peers.get_mut(&FOUR).unwrap().leaving = true;
     hold(&mut view, 0, FOUR, true);
+    live(&mut view, THREE, Liveness::Alive);
+    view.service.extra = [(shard(0), ExtraReplicaCount::of(1))].into();
     check(
         &view,
         |view| {
@@ -478,6 +481,8 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
             )
         },
         vec![
+            // The user created the third replica, and peer 3 can take it.
+            (|v| v.service.extra.clear(), Refusal::StillWanted(shard(0))),
             (|v| unhold(v, 0, TWO), Refusal::StillWanted(shard(0))),
             (|v| hold(v, 0, TWO, false), Refusal::StillWanted(shard(0))),
             // An unreachable peer does not lower the required replica count.
@@ -485,7 +490,7 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
             (remembered, factor_not_reported()),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().leaving = false,
-                Refusal::Answers(FOUR),
+                Refusal::NotCompared(shard(0)),
             ),
         ],
     );

@@ -16,7 +16,9 @@ use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
 use crate::repair::room::{Reserve, Room, Size};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
+use crate::repair::shard_health::{
+    ShardHealth, crowd, desired_replicas, drain_factor, min_remaining_replicas,
+};
 use crate::repair::transfer_limits::Priority;
 use crate::repair::transfer_method::is_snapshot_to_older_version;
 use crate::repair::workload::Workload;
@@ -95,7 +97,7 @@ pub(crate) fn away(settings: &ControllerSettings, view: &ClusterView, peer: Peer
 /// A replica may be dropped in four cases:
 /// * its peer is dead, and the shard has a healthy replica elsewhere;
 /// * its peer is shutting down, and an eligible peer has an Active replica;
-/// * its peer is draining, and other peers have the desired number of replicas;
+/// * its peer is draining, and other peers have as many replicas as [`drain_factor`] requires;
 /// * the controller created an extra replica of the shard.
 pub(super) fn may_drop(
     settings: &ControllerSettings,
@@ -139,7 +141,8 @@ pub(super) fn may_drop(
             let rest = replacement_peers(replica_set, peer)
                 .filter(|p| is_eligible(view, *p))
                 .count();
-            match rest >= min_remaining_replicas(reported_factor(view, &shard.collection)?, view) {
+            let factor = drain_factor(view, shard, peer, reported_factor(view, &shard.collection)?);
+            match rest >= min_remaining_replicas(factor, view) {
                 true => Ok(()),
                 false => Err(Refusal::StillWanted(shard.clone())),
             }

@@ -8,7 +8,7 @@ use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
 use crate::repair::guard::drain::safe;
 use crate::repair::room::{Reserve, Room, Rooms, Size};
-use crate::repair::shard_health::min_remaining_replicas;
+use crate::repair::shard_health::{desired_replicas, drain_factor, min_remaining_replicas};
 use crate::repair::shortage::{Blocked, Resource, Shortages};
 
 /// Whether moving this replica to `to` would take the room that another replica of `from` needs, although all of them
@@ -84,19 +84,22 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
     let most = min_remaining_replicas(u32::MAX, view).min(others);
     let mut held = Vec::new();
     for (name, collection) in view.known() {
-        let kept = usize::try_from(collection.factor.max(1)).map_or(most, |it| it.min(most));
         for (id, shard) in &collection.shards {
+            if !shard.replicas.contains_key(&from) {
+                continue;
+            }
+            let name = ShardRef {
+                collection: name.clone(),
+                shard: *id,
+            };
+            let factor = drain_factor(view, &name, from, collection.factor);
             let rest = shard.replicas.iter();
             let rest = rest.filter(|(peer, it)| **peer != from && it.is_active());
             let mut transfers = collection.transfers.iter();
-            if shard.replicas.contains_key(&from)
-                && !transfers.any(|it| (it.shard, it.from, it.sync) == (*id, from, false))
-                && rest.filter(|(peer, _)| is_eligible(peer)).count() < kept
+            if !transfers.any(|it| (it.shard, it.from, it.sync) == (*id, from, false))
+                && rest.filter(|(peer, _)| is_eligible(peer)).count()
+                    < desired_replicas(factor.max(1), most)
             {
-                let name = ShardRef {
-                    collection: name.clone(),
-                    shard: *id,
-                };
                 held.push((Size::of(shard).unwrap_or_default(), name, shard));
             }
         }

@@ -14,7 +14,9 @@ use crate::repair::guard::{Refusal, replacement_peers};
 use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::{Reserve, Size};
-use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
+use crate::repair::shard_health::{
+    ShardHealth, desired_replicas, drain_factor, min_remaining_replicas,
+};
 use crate::repair::shortage::Blocked;
 use crate::repair::transfer_limits::Priority;
 use crate::repair::waiting::Waiting;
@@ -70,7 +72,7 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
         Some(Held {
             name,
             shard,
-            factor: collection.factor,
+            factor: drain_factor(view, name, from, collection.factor),
             rest: rest.count(),
         })
     });
