@@ -31,8 +31,8 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) chosen: Vec<PlannedAction>,
     /// The expected cluster view once all chosen actions have started.
     after: Option<ClusterView>,
-    /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot delay the
-    /// replication of that shard.
+    /// The peers that the replication of a shard's only replica waits for. They are reserved, so that less urgent
+    /// transfers cannot delay it.
     pub(crate) reserved_peers: BTreeSet<PeerId>,
     /// An action waits for a transfer to end.
     pub(crate) queued: bool,
@@ -46,6 +46,8 @@ pub(crate) struct PlanBuilder<'a> {
 
 /// The maximum number of actions per plan, so that the cluster view does not go stale while they are submitted.
 const MAX_ACTIONS: usize = 64;
+/// The time within which the entrypoint measures a replica that has arrived, unless its requests fail.
+const MEASURED_WITHIN: Duration = Duration::from_secs(40);
 
 impl<'a> PlanBuilder<'a> {
     pub(crate) fn new(
@@ -130,10 +132,24 @@ impl<'a> PlanBuilder<'a> {
         places(self.view, &self.facts, rooms, shard, without, reserve)
     }
 
-    /// Whether this move would leave no room for another replica of the draining peer `from`.
-    pub(crate) fn strands_others(&self, shard: &ShardRef, from: PeerId, to: PeerId) -> bool {
+    /// Whether to wait for one of the [`Self::places`] that lacks room. It lacks it only because of data that may be
+    /// counted twice until it is measured, and a replica that went elsewhere would have to move again.
+    pub(crate) fn awaits_room(&mut self, shard: &Shard, to: PeerId, reserve: Reserve) -> bool {
+        let waits = self.workload.rooms.shortfall(shard, to, reserve).is_some()
+            && self.memory.steady() < MEASURED_WITHIN
+            && !self.memory.is_slow(self.settings, to);
+        self.queued |= waits;
+        waits
+    }
+
+    /// Whether this move is allowed, but would leave no room for another replica of the draining peer. The second check
+    /// visits every shard.
+    pub(crate) fn strands_others(&self, action: &RepairAction) -> bool {
         let after = self.after.as_ref().unwrap_or(self.view);
-        guard::strands_others(after, &self.workload.rooms, (shard, from, to))
+        let strands = |route| guard::strands_others(after, &self.workload.rooms, route);
+        self.memory.resting(action).is_none()
+            && guard::may_act_without_gate(self.settings, after, &self.workload, action).is_ok()
+            && action.transfer().is_some_and(strands)
     }
 
     /// Records why no peer can take a replica of this shard.

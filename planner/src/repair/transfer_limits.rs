@@ -89,6 +89,11 @@ impl Traffic {
         }
     }
 
+    /// Whether an urgent transfer would have the peer to itself.
+    pub(crate) fn is_idle(&self, peer: PeerId) -> bool {
+        self.competing(peer, Priority::Urgent).is_empty()
+    }
+
     /// The peer's transfers that count against one of this priority, large ones first.
     fn competing(&self, peer: PeerId, priority: Priority) -> Vec<&Running> {
         let mut running = Vec::from_iter(self.0.get(&peer).into_iter().flatten());

@@ -51,7 +51,7 @@ fn details(view: &mut ClusterView, peer: PeerId) -> &mut planner::records::NodeD
     &mut view.peers.get_mut(&peer).unwrap().details
 }
 
-fn leaving(peer: PeerId, why: DrainReason) -> DrainOrder {
+pub fn leaving(peer: PeerId, why: DrainReason) -> DrainOrder {
     DrainOrder {
         task: task(peer),
         peer,
@@ -673,7 +673,7 @@ fn a_replica_beyond_the_replication_factor_must_fit_too() {
     ));
 }
 
-fn resize(view: &mut ClusterView, bytes: Option<u64>) {
+pub fn resize(view: &mut ClusterView, bytes: Option<u64>) {
     for shard in collection(view).shards.values_mut() {
         (shard.replicas.values_mut()).for_each(|it| it.bytes = bytes);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
+use planner::records::DrainReason;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::concerns::{Concern, Concerns};
@@ -16,7 +17,8 @@ use planner::repair::{RepairPlan, plan_repairs};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::guards::{FOUR, ONE, THREE, TWO, collection, disk, good, hold, may, shard};
+use crate::draining::{leaving, resize};
+use crate::guards::{FOUR, ONE, THREE, TWO, collection, disk, good, hold, may, shard, unhold};
 use crate::promises;
 use crate::properties::{complete, even_view};
 use crate::sim::{GIB, MIB, Sim};
@@ -80,6 +82,49 @@ fn data_that_is_arriving_or_not_measured_yet_takes_room() {
     needs(&view, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
     replicas(&mut view, 1).last().unwrap().bytes = Some(2 * MIB);
     needs(&view, &replicate(0, FOUR), 2 * GIB + MIB);
+}
+
+#[test]
+fn a_repair_or_drain_waits_until_the_replica_that_filled_its_best_target_is_measured() {
+    for drains in [false, true] {
+        // Peer 4 is the only one in zone c. It has room for shard 0, unless shard 1 counts twice.
+        let mut view = good();
+        view.peers.insert(THREE, view.peers[&TWO].clone());
+        unhold(&mut view, 1, TWO);
+        hold(&mut view, 1, FOUR, true);
+        replicas(&mut view, 1).last().unwrap().bytes = None;
+        disk(&mut view, FOUR, 3 * GIB);
+        view.wanted_tasks = Some(3);
+        if drains {
+            view.peers.get_mut(&ONE).unwrap().leaving = true;
+            view.service.orders.leaving = Some(leaving(ONE, DrainReason::Surplus));
+            unhold(&mut view, 1, ONE);
+            hold(&mut view, 1, TWO, true);
+        } else {
+            unhold(&mut view, 0, ONE);
+            hold(&mut view, 0, THREE, true);
+            collection(&mut view).factor = 3;
+            hold(&mut view, 1, TWO, true);
+            view.peers.get_mut(&ONE).unwrap().zone = Some("b".into());
+        }
+        let target_after = |view: &ClusterView, seconds| {
+            let (settings, mut memory) =
+                (ControllerSettings::default(), ControllerMemory::default());
+            for step in [0, seconds] {
+                memory.observe(&settings, Duration::from_secs(step), view);
+            }
+            let actions = plan_repairs(&settings, &memory, view).actions;
+            actions.first().map(|it| it.action.transfer().unwrap().2)
+        };
+        assert_eq!(target_after(&view, 0), None);
+        // The measurement keeps failing.
+        assert_eq!(
+            target_after(&view, 60),
+            Some(if drains { THREE } else { ONE })
+        );
+        resize(&mut view, Some(GIB));
+        assert_eq!(target_after(&view, 0), Some(FOUR));
+    }
 }
 
 #[test]

@@ -222,6 +222,18 @@ fn a_last_replica_goes_to_any_free_target_and_is_not_overtaken() {
 }
 
 #[test]
+fn small_repairs_do_not_keep_every_target_busy_while_a_large_last_replica_waits() {
+    let mut view = short(&[(0, &[ONE]), (1, &[ONE, TWO])]);
+    view.peers.remove(&FOUR);
+    small(&mut view, &[1, 10, 11]);
+    let others = [(10, TWO), (11, SIX)].map(|(id, from)| transfer(id, from, THREE, Duration::ZERO));
+    collection(&mut view).transfers.extend(others);
+    assert_eq!(begun(&view, Duration::ZERO), []);
+    collection(&mut view).shards.remove(&ShardId(0));
+    assert_eq!(begun(&view, Duration::ZERO), [replicate(1, ONE, THREE)]);
+}
+
+#[test]
 fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
     // Shards 0 and 1 have two replicas in zone b. Shard 2 is large and under-replicated.
     let crowded: &[PeerId] = &[ONE, TWO, SIX];

@@ -134,13 +134,17 @@ fn has_no_target(
         return false;
     }
     let mut busy = false;
-    for place in builder.places(name, held.shard, Some(from), Reserve::for_drain(held.shard)) {
+    let reserve = Reserve::for_drain(held.shard);
+    for place in builder.places(name, held.shard, Some(from), reserve) {
         let to = place.peer;
         if builder.can_transfer(name, from, to, Priority::Yielding) {
             let shard = name.clone();
             let action = RepairAction::MoveReplica { shard, from, to };
-            let strands_others = is_tight && builder.strands_others(name, from, to);
-            if !strands_others && builder.offer(action, Purpose::Leaving) {
+            let strands_others = is_tight && builder.strands_others(&action);
+            if !strands_others
+                && (builder.offer(action, Purpose::Leaving)
+                    || builder.awaits_room(held.shard, to, reserve))
+            {
                 return false;
             }
         } else if builder.memory.is_slow(builder.settings, to) {

@@ -6,7 +6,7 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{Collection, Replica, Shard};
-use crate::repair::placement::sources;
+use crate::repair::placement::{ReplicaTarget, sources};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::Reserve;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
@@ -150,7 +150,7 @@ fn replicate(
         _ => None,
     };
     let mut blocked = !places.is_empty();
-    for place in places {
+    for place in &places {
         if let (Some(left), false) = (replacement_wait, place.is_free()) {
             builder.wait(Waiting::Replacement {
                 shard: degraded.name.clone(),
@@ -179,16 +179,32 @@ fn replicate(
             }
         }
         blocked &= !can_transfer;
-        if !can_transfer && only.is_none() && !builder.memory.is_slow(builder.settings, place.peer)
-        {
-            // Wait for this busy target: if the replica went to another peer, rebalancing would have to move it again.
+        let waits = match (only, can_transfer) {
+            (Some(_), _) => false,
+            (None, true) => builder.awaits_room(degraded.shard, place.peer, reserve),
+            (None, false) => !builder.memory.is_slow(builder.settings, place.peer),
+        };
+        if waits {
+            // If the replica went to another peer, rebalancing would have to move it again.
             return false;
         }
     }
-    let slow = |holder: &PeerId| builder.memory.is_slow(builder.settings, *holder);
-    let reserved_peers = only.filter(|holder| blocked && !slow(holder));
-    builder.reserved_peers.extend(reserved_peers);
+    if let Some(holder) = only.filter(|_| blocked) {
+        reserve_peers(builder, holder, &places);
+    }
     false
+}
+
+/// Keeps less urgent transfers away from the holder of a last replica and, once the holder is idle, from one target.
+fn reserve_peers(builder: &mut PlanBuilder<'_>, holder: PeerId, places: &[ReplicaTarget]) {
+    let will_be_free = |peer: &PeerId| !builder.memory.is_slow(builder.settings, *peer);
+    if will_be_free(&holder)
+        && builder.reserved_peers.insert(holder)
+        && builder.workload.traffic.is_idle(holder)
+    {
+        let target = places.iter().map(|place| place.peer).find(will_be_free);
+        builder.reserved_peers.extend(target);
+    }
 }
 
 /// Resynchronizes a replica that Qdrant has not made Active by itself.
