@@ -86,25 +86,27 @@ impl<'a> ClusterCounts<'a> {
         facts
     }
 
-    /// Applies a planned transfer to the totals.
+    /// Applies a planned transfer or drop to the totals.
     pub(crate) fn assume(&mut self, view: &ClusterView, action: &RepairAction) {
-        let Some((name, from, to)) = action.transfer() else {
-            return;
+        let (name, loses, gains) = match action {
+            RepairAction::Replicate { shard, to, .. } => (shard, None, Some(*to)),
+            RepairAction::MoveReplica { shard, from, to } => (shard, Some(*from), Some(*to)),
+            RepairAction::DropReplica { shard, peer } => (shard, Some(*peer), None),
+            _ => return,
         };
         let (Some(shard), Some(spread)) = (view.shard(name), self.spread.get_mut(&name.collection))
         else {
             return;
         };
-        if shard.replicas.contains_key(&to) {
-            return;
-        }
         let bytes = Size::of(shard).unwrap_or_default().disk;
-        *spread.entry(to).or_insert(0) += 1;
-        if let Some(load) = self.eligible.get_mut(&to) {
-            load.replicas += 1;
-            load.bytes = load.bytes.saturating_add(bytes);
+        if let Some(to) = gains.filter(|to| !shard.replicas.contains_key(to)) {
+            *spread.entry(to).or_insert(0) += 1;
+            if let Some(load) = self.eligible.get_mut(&to) {
+                load.replicas += 1;
+                load.bytes = load.bytes.saturating_add(bytes);
+            }
         }
-        if matches!(action, RepairAction::MoveReplica { .. }) {
+        if let Some(from) = loses {
             spread
                 .entry(from)
                 .and_modify(|count| *count = count.saturating_sub(1));

@@ -211,6 +211,22 @@ fn the_replica_in_the_fullest_zone_on_the_most_loaded_peer_is_dropped() {
 }
 
 #[test]
+fn the_extra_replicas_of_several_shards_are_dropped_together_and_evenly() {
+    let mut view = spare();
+    hold(&mut view, 1, FOUR, true);
+    let extra = view.service.extra[&shard(0)].clone();
+    view.service.extra.insert(shard(1), extra);
+    let (settings, mut memory) = (ControllerSettings::default(), ControllerMemory::default());
+    assert_ne!(dropped(&view, &mut memory, 3), None);
+    let actions = plan_repairs(&settings, &memory, &view).actions.into_iter();
+    let (shard, peer) = (shard(1), TWO);
+    assert_eq!(
+        Vec::from_iter(actions.map(|it| it.action)),
+        [drop_from(ONE), RepairAction::DropReplica { shard, peer }]
+    );
+}
+
+#[test]
 fn only_replicas_created_beyond_the_desired_count_are_extra() {
     let replicate = |to| RepairAction::Replicate {
         shard: shard(0),

@@ -18,14 +18,17 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
     }
     let actions = sim.last.iter().flat_map(|plan| &plan.actions);
     let actions: Vec<&RepairAction> = actions.map(|planned| &planned.action).collect();
-    let shards = actions.iter().filter_map(|action| match action {
+    let subjects = actions.iter().filter_map(|action| match action {
         RepairAction::DropReplica { shard, .. }
         | RepairAction::Replicate { shard, .. }
-        | RepairAction::MoveReplica { shard, .. } => Some((shard, None)),
-        RepairAction::AbortTransfer { shard, from, to } => Some((shard, Some((from, to)))),
+        | RepairAction::MoveReplica { shard, .. } => Some(format!("shard {shard}")),
+        RepairAction::AbortTransfer { shard, from, to } => {
+            Some(format!("transfer {shard} {from} {to}"))
+        }
+        RepairAction::RaiseFactor { collection, .. } => Some(format!("collection {collection}")),
         _ => None,
     });
-    match actions.len() > 1 && shards.collect::<BTreeSet<_>>().len() < actions.len() {
+    match actions.len() > 1 && subjects.collect::<BTreeSet<_>>().len() < actions.len() {
         true => Err(format!("conflicting concurrent actions: {actions:?}").into()),
         false => Ok(()),
     }

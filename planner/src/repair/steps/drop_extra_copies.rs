@@ -13,8 +13,9 @@ use crate::repair::waiting::Waiting;
 /// The upper limit on how long the cluster must be stable before an extra replica is dropped.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Drops one extra replica from the zone with the most replicas, or else from the most loaded peer. The cluster must
-/// first be stable for as long as the total peer downtime, so that a flapping peer does not cause repeated replication.
+/// Drops one extra replica per shard, from the zone with the most replicas, or else from the most loaded peer. The
+/// cluster must first be stable for as long as the total peer downtime, so that a flapping peer does not cause repeated
+/// replication.
 pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let extra = &view.service.extra;
@@ -34,10 +35,14 @@ pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
         builder.wait(Waiting::ExtraReplicas { left });
         return false;
     }
-    let mut same = same.into_iter();
-    builder.no_transfer_running()
-        && builder.no_backup_running()
-        && same.any(|(name, shard, _)| drop_one(builder, name, shard))
+    if !builder.no_transfer_running() || !builder.no_backup_running() {
+        return false;
+    }
+    let mut chosen = false;
+    for (name, shard, _) in same {
+        chosen |= builder.has_room() && drop_one(builder, name, shard);
+    }
+    chosen
 }
 
 fn drop_one(builder: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {

@@ -15,12 +15,14 @@ pub(crate) fn raise_replication_factors(builder: &mut PlanBuilder<'_>) -> bool {
         .unwrap_or(0)
         .max(builder.facts.eligible.len());
     let factor = wanted.min(u32::try_from(tasks).unwrap_or(u32::MAX));
-    let low = view.known().filter(|(_, c)| c.factor < factor);
-    low.into_iter().any(|(name, c)| {
+    for (name, c) in view.known().filter(|(_, c)| c.factor < factor) {
         let action = RepairAction::RaiseFactor {
             collection: name.clone(),
             factor,
         };
-        builder.offer(action, Purpose::FactorTooLow(c.factor))
-    })
+        if builder.has_room() {
+            builder.offer(action, Purpose::FactorTooLow(c.factor));
+        }
+    }
+    !builder.chosen.is_empty()
 }
