@@ -22,6 +22,9 @@ use crate::repair::shard_health::first_under_replicated;
 /// Qdrant acknowledges a transfer only after applying it.
 const TRANSFER_VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long after a collection is created or deleted more such requests are expected.
+const COLLECTION_CHANGES_EXPECTED: Duration = Duration::from_secs(5);
+
 /// The controller's state between iterations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
@@ -41,6 +44,8 @@ pub struct ControllerMemory {
     surplus: Option<Duration>,
     blocked: Option<Duration>,
     not_stopped_by_ecs: Vec<TaskId>,
+    /// The number of collections, and how much longer it is expected to change.
+    collections: Option<(usize, Duration)>,
 }
 
 /// The controller's outstanding permission for a task, its age, and the time since that task was last seen.
@@ -116,6 +121,7 @@ impl ControllerMemory {
         }
         self.observe_orders(step, view);
         self.observe_reloads(step, view);
+        self.observe_collections(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
             // Do not advance the idle timer while the action is being retried, however long the attempt takes.
@@ -143,6 +149,23 @@ impl ControllerMemory {
             })
         });
         asked.chain(leaving).collect()
+    }
+
+    fn observe_collections(&mut self, step: Duration, view: &ClusterView) {
+        let Some(count) = view.collections.known().map(BTreeMap::len) else {
+            return;
+        };
+        let left = match self.collections {
+            Some((before, _)) if before != count => COLLECTION_CHANGES_EXPECTED,
+            Some((_, left)) => left.saturating_sub(step),
+            None => Duration::ZERO,
+        };
+        self.collections = Some((count, left));
+    }
+
+    /// Whether a collection was created or deleted in the last few seconds.
+    pub(crate) fn collections_are_changing(&self) -> bool {
+        self.collections.is_some_and(|(_, left)| !left.is_zero())
     }
 
     fn observe_reloads(&mut self, step: Duration, view: &ClusterView) {

@@ -29,6 +29,7 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) repairs_disabled: bool,
     pub(crate) waiting: Vec<Waiting>,
     pub(crate) chosen: Vec<PlannedAction>,
+    max_actions: usize,
     /// The expected cluster view once all chosen actions have started.
     after: Option<ClusterView>,
     /// The peers that the replication of a shard's only replica waits for. They are reserved, so that less urgent
@@ -46,6 +47,9 @@ pub(crate) struct PlanBuilder<'a> {
 
 /// The maximum number of actions per plan, so that the cluster view does not go stale while they are submitted.
 const MAX_ACTIONS: usize = 64;
+/// The maximum number of optional moves while clients create or delete collections. Every node opens and deletes
+/// replicas on the thread that applies Raft entries, so those requests queue behind the moves.
+const MOVES_BESIDE_CLIENTS: usize = 4;
 /// The time within which the entrypoint measures a replica that has arrived, unless its requests fail.
 const MEASURED_WITHIN: Duration = Duration::from_secs(40);
 
@@ -65,6 +69,7 @@ impl<'a> PlanBuilder<'a> {
             repairs_disabled,
             waiting: Vec::new(),
             chosen: Vec::new(),
+            max_actions: MAX_ACTIONS,
             after: None,
             reserved_peers: BTreeSet::new(),
             queued: false,
@@ -116,7 +121,7 @@ impl<'a> PlanBuilder<'a> {
 
     /// Whether the plan can take another action.
     pub(crate) fn has_room(&self) -> bool {
-        self.chosen.len() < MAX_ACTIONS
+        self.chosen.len() < self.max_actions
     }
 
     /// The peers that may have room for a replica of this shard, best first. `without` is a peer whose replica will be
@@ -282,12 +287,23 @@ impl<'a> PlanBuilder<'a> {
                 collection: name.clone(),
                 shard,
             }),
-            (None, None) => return true,
+            (None, None) => return self.limit_optional_moves(),
         };
         if !self.waiting.contains(&why) {
             self.wait(why);
         }
         false
+    }
+
+    /// Applies [`MOVES_BESIDE_CLIENTS`] to this plan, and returns whether another move may start.
+    fn limit_optional_moves(&mut self) -> bool {
+        if self.memory.collections_are_changing() {
+            match MOVES_BESIDE_CLIENTS.saturating_sub(self.view.transfers().count()) {
+                0 => return self.no_transfer_running(),
+                left => self.max_actions = left,
+            }
+        }
+        true
     }
 
     /// Whether no backup depends on the current replicas. Otherwise records the backup as the reason for waiting.

@@ -15,6 +15,7 @@ use planner::repair::settings::ControllerSettings;
 use super::guards::{
     FOUR, ONE, THREE, TWO, collection, copy, good, live, may, shard, transfer, under_way,
 };
+use super::large::scaled_out;
 use super::sim::{GIB, MIB};
 
 fn replicate(id: u32, from: PeerId, to: PeerId) -> RepairAction {
@@ -258,4 +259,18 @@ fn optional_moves_wait_for_a_peer_that_has_just_failed_but_not_forever() {
         live(&mut view, FOUR, Liveness::Unsure { why, lasted });
         assert_eq!(begun(&view, Duration::ZERO).len(), moves);
     }
+}
+
+#[test]
+fn few_optional_moves_run_while_clients_create_collections() {
+    let (settings, mut memory) = (ControllerSettings::default(), ControllerMemory::default());
+    let mut view = scaled_out(100);
+    memory.observe(&settings, Duration::ZERO, &scaled_out(99));
+    let mut start_after = |seconds| {
+        memory.observe(&settings, Duration::from_secs(seconds), &view);
+        let actions = plan_repairs(&settings, &memory, &view).actions;
+        actions.iter().for_each(|it| view.assume(&it.action));
+        actions.len()
+    };
+    assert_eq!([1, 4, 1].map(&mut start_after), [4, 0, 64]);
 }

@@ -72,26 +72,30 @@ impl Collections {
         let (begun, hosts) = (Instant::now(), [host.to_owned()]);
         let create = async |name: &String| {
             let path = format!("/collections/{name}?timeout=60");
+            let asked = Instant::now();
             // On saturated cores, a creation can time out in Raft.
             if let Err(error) = self.direct.put(host, &path, &body).await {
                 println!("creating {name} again: {error:#}");
                 self.direct.delete(host, &path).await?;
                 self.direct.put(host, &path, &body).await?;
             }
+            let took = asked.elapsed();
             self.direct
                 .fill(&hosts, name, 0..self.points, self.weight)
                 .await?;
-            self.direct.until_status(host, name, "green").await
+            self.direct.until_status(host, name, "green").await?;
+            anyhow::Ok(took)
         };
         let created = stream::iter(&self.names).map(create);
-        created
+        let times: Vec<_> = created
             .buffer_unordered(CREATED_AT_ONCE)
-            .try_collect::<()>()
+            .try_collect()
             .await?;
         println!(
-            "created {} collections in {:.0?}",
+            "created {} collections in {:.0?}; the slowest request took {:.1?}",
             self.names.len(),
-            begun.elapsed()
+            begun.elapsed(),
+            times.into_iter().max().unwrap_or_default()
         );
         Ok(())
     }
