@@ -66,6 +66,12 @@ pub fn run_to_exit(command: &mut Command) -> anyhow::Result<Output> {
         .with_context(|| format!("start `{}`", command_line(command)))
 }
 
+/// The messages that cargo printed for `--message-format=json`. Macros may print other lines between them.
+pub fn cargo_messages(done: &Output) -> Vec<serde_json::Value> {
+    let lines = done.stdout.split(|byte| *byte == b'\n');
+    Vec::from_iter(lines.filter_map(|line| serde_json::from_slice(line).ok()))
+}
+
 /// Joins a program's non-empty output lines into one line.
 pub fn one_line(output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);

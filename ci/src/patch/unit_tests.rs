@@ -46,10 +46,7 @@ fn build(tests: &[&Test], tree: &Tree, cargo_arguments: &[String]) -> anyhow::Re
         "the patches' tests do not compile: {}",
         run::one_line(&done.stderr)
     );
-    let lines = done.stdout.split(|byte| *byte == b'\n');
-    Ok(Vec::from_iter(
-        lines.filter_map(|line| serde_json::from_slice(line).ok()),
-    ))
+    Ok(run::cargo_messages(&done))
 }
 
 /// Cargo's options for the package and target of a test.

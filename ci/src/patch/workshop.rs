@@ -90,9 +90,7 @@ impl<'a> Workshop<'a> {
             "--message-format=json",
         ]);
         let done = run::run_to_exit(command.args(PROFILE))?;
-        let messages = done.stdout.split(|byte| *byte == b'\n');
-        let messages = messages.filter_map(|line| serde_json::from_slice(line).ok());
-        let messages: Vec<serde_json::Value> = messages.collect();
+        let messages = run::cargo_messages(&done);
         let text = |message: &serde_json::Value, pointer| {
             Some(message.pointer(pointer)?.as_str()?.to_owned())
         };

@@ -50,7 +50,7 @@ impl Surface {
             .to_owned();
         Ok(Self {
             rust: [rust].into(),
-            git_dependencies: git_dependencies(&text("Cargo.lock")?).into_iter().collect(),
+            git_dependencies: git_dependencies(&text("Cargo.lock")?),
             settings: settings(&text("config/config.yaml")?),
             arguments: arguments(&text("src/main.rs")?),
             endpoints: endpoints(tree)?,
@@ -81,12 +81,11 @@ impl Surface {
 }
 
 /// The distinct `source = "git+…"` values in a lock file.
-fn git_dependencies(lock: &str) -> Vec<String> {
-    let found: BTreeSet<&str> = lock
-        .lines()
+fn git_dependencies(lock: &str) -> BTreeSet<String> {
+    lock.lines()
         .filter_map(|line| line.strip_prefix("source = \"git+")?.strip_suffix('"'))
-        .collect();
-    found.into_iter().map(str::to_owned).collect()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The dotted keys in Qdrant's sample configuration, including those that are commented out.
@@ -208,6 +207,9 @@ mod tests {
             ["--config-path", "--reinit"]
         );
         let lock = "source = \"registry+x\"\nsource = \"git+https://a/b?branch=c#d\"\nsource = \"git+https://a/b?branch=c#d\"\n";
-        assert_eq!(git_dependencies(lock), ["https://a/b?branch=c#d"]);
+        assert_eq!(
+            Vec::from_iter(git_dependencies(lock)),
+            ["https://a/b?branch=c#d"]
+        );
     }
 }
