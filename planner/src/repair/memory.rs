@@ -22,6 +22,8 @@ use crate::repair::shard_health::first_under_replicated;
 /// Qdrant acknowledges a transfer only after applying it.
 const TRANSFER_VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The time within which the entrypoint measures a replica that has arrived, unless its requests fail.
+const MEASURED_WITHIN: Duration = Duration::from_secs(40);
 /// How long after a collection is created or deleted more such requests are expected.
 const COLLECTION_CHANGES_EXPECTED: Duration = Duration::from_secs(5);
 
@@ -38,6 +40,8 @@ pub struct ControllerMemory {
     transfers: BTreeMap<(ShardRef, PeerId, PeerId), Duration>,
     /// The time since the last transfer to each replica that its peer still reports as not loaded.
     reloaded: BTreeMap<(ShardRef, PeerId), Duration>,
+    /// The time since the controller's last transfer to each peer, up to [`MEASURED_WITHIN`].
+    received: BTreeMap<PeerId, Duration>,
     granted: Option<Granted>,
     leaving: Option<(DrainOrder, Duration, Duration)>,
     repair_stalled: Duration,
@@ -121,6 +125,7 @@ impl ControllerMemory {
         }
         self.observe_orders(step, view);
         self.observe_reloads(step, view);
+        self.observe_targets(step);
         self.observe_collections(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
@@ -149,6 +154,20 @@ impl ControllerMemory {
             })
         });
         asked.chain(leaving).collect()
+    }
+
+    fn observe_targets(&mut self, step: Duration) {
+        self.received.retain(|_, since| {
+            *since = since.saturating_add(step);
+            *since < MEASURED_WITHIN
+        });
+        let requested = self.asked.iter().filter_map(|it| it.action.transfer());
+        (self.received).extend(requested.map(|(.., to)| (to, Duration::ZERO)));
+    }
+
+    /// Whether a replica that the controller sent to this peer may not be measured yet.
+    pub(crate) fn has_just_received(&self, peer: PeerId) -> bool {
+        self.received.contains_key(&peer)
     }
 
     fn observe_collections(&mut self, step: Duration, view: &ClusterView) {

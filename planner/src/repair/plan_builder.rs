@@ -50,8 +50,6 @@ const MAX_ACTIONS: usize = 64;
 /// The maximum number of optional moves while clients create or delete collections. Every node opens and deletes
 /// replicas on the thread that applies Raft entries, so those requests queue behind the moves.
 const MOVES_BESIDE_CLIENTS: usize = 4;
-/// The time within which the entrypoint measures a replica that has arrived, unless its requests fail.
-const MEASURED_WITHIN: Duration = Duration::from_secs(40);
 
 impl<'a> PlanBuilder<'a> {
     pub(crate) fn new(
@@ -137,11 +135,12 @@ impl<'a> PlanBuilder<'a> {
         places(self.view, &self.facts, rooms, shard, without, reserve)
     }
 
-    /// Whether to wait for one of the [`Self::places`] that lacks room. It lacks it only because of data that may be
-    /// counted twice until it is measured, and a replica that went elsewhere would have to move again.
+    /// Whether to wait for one of the [`Self::places`] that lacks room. A replica that the controller has just sent
+    /// there counts twice until it is measured, and one that went elsewhere meanwhile would have to move again.
     pub(crate) fn awaits_room(&mut self, shard: &Shard, to: PeerId, reserve: Reserve) -> bool {
+        let mut planned = self.chosen.iter().filter_map(|it| it.action.transfer());
         let waits = self.workload.rooms.shortfall(shard, to, reserve).is_some()
-            && self.memory.steady() < MEASURED_WITHIN
+            && (self.memory.has_just_received(to) || planned.any(|(.., peer)| peer == to))
             && !self.memory.is_slow(self.settings, to);
         self.queued |= waits;
         waits

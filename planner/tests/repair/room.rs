@@ -110,6 +110,7 @@ fn a_repair_or_drain_waits_until_the_replica_that_filled_its_best_target_is_meas
         let target_after = |view: &ClusterView, seconds| {
             let (settings, mut memory) =
                 (ControllerSettings::default(), ControllerMemory::default());
+            memory.begin(&settings, replicate(1, FOUR));
             for step in [0, seconds] {
                 memory.observe(&settings, Duration::from_secs(step), view);
             }
