@@ -22,10 +22,9 @@ pub fn begun(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairActio
             let Some(replica_set) = view.shard(shard) else {
                 return;
             };
-            // A failed replica on a draining peer counts too: if Qdrant recovers it, the drain must not move it.
-            let may_recover = |peer: &Peer| !peer.liveness.is_dead() && !peer.details.ending;
+            // A member's replica may recover, even if that member is dead or draining. Dropping it lowers the count again.
             let holders = replica_set.replicas.keys();
-            let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_recover));
+            let holders = holders.filter(|peer| view.peers.contains_key(peer));
             if !replica_set.replicas.contains_key(to) && holders.count() >= wanted(view, shard) {
                 extra.entry(shard.clone()).or_default().replicas += 1;
             }

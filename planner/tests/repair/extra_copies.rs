@@ -254,6 +254,8 @@ fn only_replicas_created_beyond_the_desired_count_are_extra() {
     draining.peers.get_mut(&TWO).unwrap().leaving = true;
     assert_eq!(begun(&draining, &replicate(FOUR), &none), one);
     view.peers.get_mut(&TWO).unwrap().liveness = super::guards::dead(Duration::ZERO);
+    assert_eq!(begun(&view, &replicate(FOUR), &none), one);
+    unhold(&mut view, 0, TWO);
     assert_eq!(begun(&view, &replicate(FOUR), &none), none);
 
     let observe = |view: &ClusterView| {
