@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::broken;
-use super::placement::{Collections, LIMIT};
+use super::placement::{Collections, LIMIT, SHARDS};
 use crate::ecs::Change;
 use crate::ecs::deployment::Health;
 use crate::ecs::task::Task;
@@ -18,6 +18,7 @@ use crate::timing;
 use crate::world::{Plan, World};
 
 const DEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A service and its collections.
 pub(super) struct Managed<'a> {
@@ -60,6 +61,7 @@ impl<'a> Managed<'a> {
         let managed = Self { world, collections };
         let host = managed.leader().await?.address.to_string();
         collections.create(&host).await?;
+        managed.until_spread_over_zones().await?;
         managed.until_even(tasks).await?;
         Ok(managed)
     }
@@ -143,6 +145,26 @@ impl<'a> Managed<'a> {
         let checked = self.collections.check_points(&host).await;
         self.world.end().await;
         checked
+    }
+
+    /// Qdrant places new replicas evenly but regardless of zones, and the moves would count toward the first run.
+    async fn until_spread_over_zones(&self) -> Result<()> {
+        let (begun, client) = (Instant::now(), ask::client()?);
+        let all = (self.collections.names.len() * SHARDS) as f64;
+        loop {
+            let leader = self.leader().await?;
+            let figure = |name| ask::figure(&client, &leader, name);
+            if figure("entrypoint_shards").await == Some(all)
+                && figure("entrypoint_shards_zone_short").await == Some(0.0)
+            {
+                return Ok(());
+            }
+            ensure!(
+                begun.elapsed() < LIMIT,
+                "the replicas are not spread over the zones"
+            );
+            tokio::time::sleep(SCRAPE_INTERVAL).await;
+        }
     }
 
     /// Returns when the replicas became even, once the service is steady too.

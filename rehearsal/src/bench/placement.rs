@@ -73,7 +73,7 @@ impl Collections {
         let create = async |name: &String| {
             let path = format!("/collections/{name}?timeout=60");
             let asked = Instant::now();
-            // On saturated cores, a creation can time out in Raft.
+            // Raft drops proposals during an election, which saturated cores can cause.
             if let Err(error) = self.direct.put(host, &path, &body).await {
                 println!("creating {name} again: {error:#}");
                 self.direct.delete(host, &path).await?;
