@@ -118,6 +118,9 @@ pub(crate) fn first_under_replicated(
     None
 }
 
+/// A replication factor that only the number of peers limits.
+pub(crate) const ON_EVERY_PEER: u32 = u32::MAX;
+
 /// The desired replica count: the replication factor, capped at the number of peers.
 pub(crate) fn desired_replicas(factor: u32, staying: usize) -> usize {
     usize::try_from(factor).unwrap_or(usize::MAX).min(staying)
@@ -134,10 +137,16 @@ pub(crate) fn min_remaining_replicas(factor: u32, view: &ClusterView) -> usize {
 
 /// The replication factor by which a drain decides whether to move or drop the replica on `from`. Replicas beyond the
 /// collection's `factor` are the user's unless the controller created them, so a healthy one is moved if it can be.
-pub(crate) fn drain_factor(view: &ClusterView, name: &ShardRef, from: PeerId, factor: u32) -> u32 {
-    let is_healthy = |shard| ShardHealth::of(view, shard).healthy.contains(&from);
-    match view.shard(name).is_some_and(is_healthy) && !view.service.extra.contains_key(name) {
-        true => u32::MAX,
+pub(crate) fn drain_factor(
+    view: &ClusterView,
+    name: &ShardRef,
+    shard: &Shard,
+    from: PeerId,
+    factor: u32,
+) -> u32 {
+    let is_healthy = ShardHealth::of(view, shard).healthy.contains(&from);
+    match is_healthy && !view.service.extra.contains_key(name) {
+        true => ON_EVERY_PEER,
         false => factor,
     }
 }

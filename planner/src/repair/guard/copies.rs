@@ -141,7 +141,8 @@ pub(super) fn may_drop(
             let rest = replacement_peers(replica_set, peer)
                 .filter(|p| is_eligible(view, *p))
                 .count();
-            let factor = drain_factor(view, shard, peer, reported_factor(view, &shard.collection)?);
+            let reported = reported_factor(view, &shard.collection)?;
+            let factor = drain_factor(view, shard, replica_set, peer, reported);
             match rest >= min_remaining_replicas(factor, view) {
                 true => Ok(()),
                 false => Err(Refusal::StillWanted(shard.clone())),

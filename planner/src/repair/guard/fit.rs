@@ -8,7 +8,9 @@ use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
 use crate::repair::guard::drain::safe;
 use crate::repair::room::{Reserve, Room, Rooms, Size};
-use crate::repair::shard_health::{desired_replicas, drain_factor, min_remaining_replicas};
+use crate::repair::shard_health::{
+    ON_EVERY_PEER, desired_replicas, drain_factor, min_remaining_replicas,
+};
 use crate::repair::shortage::{Blocked, Resource, Shortages};
 
 /// Whether moving this replica to `to` would take the room that another replica of `from` needs, although all of them
@@ -81,7 +83,7 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
     let others = view.peers.keys().filter(|it| **it != from);
     let others = others.filter(|it| is_eligible(it)).count();
     // `min_remaining_replicas` visits every peer, so it is computed once for the largest factor.
-    let most = min_remaining_replicas(u32::MAX, view).min(others);
+    let most = min_remaining_replicas(ON_EVERY_PEER, view).min(others);
     let mut held = Vec::new();
     for (name, collection) in view.known() {
         for (id, shard) in &collection.shards {
@@ -92,7 +94,7 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
                 collection: name.clone(),
                 shard: *id,
             };
-            let factor = drain_factor(view, &name, from, collection.factor);
+            let factor = drain_factor(view, &name, shard, from, collection.factor);
             let rest = shard.replicas.iter();
             let rest = rest.filter(|(peer, it)| **peer != from && it.is_active());
             let mut transfers = collection.transfers.iter();

@@ -15,7 +15,7 @@ use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::{Reserve, Size};
 use crate::repair::shard_health::{
-    ShardHealth, desired_replicas, drain_factor, min_remaining_replicas,
+    ON_EVERY_PEER, ShardHealth, desired_replicas, drain_factor, min_remaining_replicas,
 };
 use crate::repair::shortage::Blocked;
 use crate::repair::transfer_limits::Priority;
@@ -72,7 +72,7 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
         Some(Held {
             name,
             shard,
-            factor: drain_factor(view, name, from, collection.factor),
+            factor: drain_factor(view, name, shard, from, collection.factor),
             rest: rest.count(),
         })
     });
@@ -95,7 +95,7 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
         return true;
     }
     // If no peer can take a replica, drop it as long as enough remain for the final cluster size.
-    let most = min_remaining_replicas(u32::MAX, view);
+    let most = min_remaining_replicas(ON_EVERY_PEER, view);
     let (spare, stuck): (Vec<_>, Vec<_>) =
         (needed.into_iter()).partition(|it| it.rest >= desired_replicas(it.factor, most).max(1));
     for it in stuck {
