@@ -110,7 +110,8 @@ impl<'a> Managed<'a> {
         if revisions.len() == 1 {
             ecs.deploy(Change::default());
         }
-        until("a task to be replaced", || exited() > before).await?;
+        let replaced = async || Ok(exited() > before);
+        until("a task to be replaced", timing::LOOK, replaced).await?;
         Ok(begun.elapsed().as_secs_f64())
     }
 
@@ -149,22 +150,15 @@ impl<'a> Managed<'a> {
 
     /// Qdrant places new replicas evenly but regardless of zones, and the moves would count toward the first run.
     async fn until_spread_over_zones(&self) -> Result<()> {
-        let (begun, client) = (Instant::now(), ask::client()?);
+        let client = ask::client()?;
         let all = (self.collections.names.len() * SHARDS) as f64;
-        loop {
+        let spread = async || {
             let leader = self.leader().await?;
             let figure = |name| ask::figure(&client, &leader, name);
-            if figure("entrypoint_shards").await == Some(all)
-                && figure("entrypoint_shards_zone_short").await == Some(0.0)
-            {
-                return Ok(());
-            }
-            ensure!(
-                begun.elapsed() < LIMIT,
-                "the replicas are not spread over the zones"
-            );
-            tokio::time::sleep(SCRAPE_INTERVAL).await;
-        }
+            Ok(figure("entrypoint_shards").await == Some(all)
+                && figure("entrypoint_shards_zone_short").await == Some(0.0))
+        };
+        until("replicas in every zone", SCRAPE_INTERVAL, spread).await
     }
 
     /// Returns when the replicas became even, once the service is steady too.
@@ -174,16 +168,17 @@ impl<'a> Managed<'a> {
             .collections
             .until_placed(&host, |counts| self.collections.is_even(counts, tasks));
         let even = even.await?;
-        until("a steady service", || self.world.ecs.steady().is_ok()).await?;
+        let steady = async || Ok(self.world.ecs.steady().is_ok());
+        until("a steady service", timing::LOOK, steady).await?;
         Ok(even)
     }
 }
 
-async fn until(what: &str, done: impl Fn() -> bool) -> Result<()> {
+async fn until(what: &str, interval: Duration, done: impl AsyncFn() -> Result<bool>) -> Result<()> {
     let begun = Instant::now();
-    while !done() {
+    while !done().await? {
         ensure!(begun.elapsed() < LIMIT, "timed out waiting for {what}");
-        tokio::time::sleep(timing::LOOK).await;
+        tokio::time::sleep(interval).await;
     }
     Ok(())
 }
