@@ -373,6 +373,58 @@ fn the_plan_rebuilds_an_incomplete_replica_from_a_complete_one() {
     assert_eq!(planned(&view), None, "an operator must decide");
 }
 
+/// Like [`incomplete`], but peer 1 is draining and every other peer already holds the shard.
+fn draining_without_target() -> ClusterView {
+    let mut view = incomplete();
+    view.peers.remove(&THREE);
+    collection(&mut view).shards.remove(&ShardId(1));
+    view.wanted_tasks = Some(2);
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.service.orders.leaving = Some(DrainOrder {
+        task: "t".into(),
+        peer: ONE,
+        why: DrainReason::Surplus,
+        released: false,
+    });
+    view
+}
+
+#[test]
+fn a_drain_that_waits_for_an_incomplete_replica_does_not_block_its_rebuild() {
+    for active in [true, false] {
+        let mut view = draining_without_target();
+        hold(&mut view, 0, ONE, active);
+        let first = planned(&view);
+        assert!(
+            matches!(first, Some(RepairAction::Replicate { to: TWO, .. })),
+            "{first:?}"
+        );
+        lack(&mut view, TWO, None);
+        let (shard, peer) = (shard(0), ONE);
+        assert_eq!(
+            planned(&view),
+            Some(RepairAction::DropReplica { shard, peer })
+        );
+    }
+}
+
+#[test]
+fn a_replica_is_not_rebuilt_while_a_draining_holder_stops_or_is_unreachable() {
+    let whole = || Refusal::NotWhole(shard(0));
+    let changes: Vec<Change> = vec![
+        (
+            |v| v.peers.get_mut(&ONE).unwrap().details.ending = true,
+            whole(),
+        ),
+        (|v| live(v, ONE, unsure()), whole()),
+    ];
+    check(
+        &draining_without_target(),
+        |view| may(view, replicate(FOUR, TWO)),
+        changes,
+    );
+}
+
 #[test]
 fn a_drop_never_leaves_only_incomplete_replicas() {
     let drop = RepairAction::DropReplica {

@@ -237,7 +237,8 @@ pub(super) fn may_replicate(
 }
 
 /// An Active replica may only be rebuilt if it is proven to be missing data and the source is complete. The shard
-/// has one replica fewer during the rebuild, so all desired replicas must be Active on eligible peers.
+/// has one replica fewer during the rebuild, so all desired replicas must be Active on peers that keep running.
+/// That includes a draining peer, whose replica may not be dropped before this one is complete.
 fn may_rebuild(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -267,9 +268,18 @@ fn may_rebuild(
         .filter(|peer| peer.is_eligible())
         .count();
     let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
-    let intact =
-        |(peer, replica): (&PeerId, &Replica)| replica.is_active() && is_eligible(view, *peer);
-    match replica_set.replicas.len() >= wanted && replica_set.replicas.iter().all(intact) {
+    let is_draining = |peer: &PeerId| {
+        let member = view.peers.get(peer);
+        view.alive(*peer) && member.is_some_and(|it| it.leaving && !it.details.ending)
+    };
+    let intact = |(peer, replica): &(&PeerId, &Replica)| {
+        replica.is_active() && (is_eligible(view, **peer) || is_draining(peer))
+    };
+    // The controller does not resynchronize an inactive replica on a draining peer, so nothing waits for it.
+    let mut replicas = replica_set.replicas.iter();
+    match replicas.clone().filter(intact).count() >= wanted
+        && replicas.all(|it| intact(&it) || is_draining(it.0))
+    {
         true => Ok(()),
         false => Err(Refusal::NotWhole(shard.clone())),
     }
