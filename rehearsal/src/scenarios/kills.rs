@@ -198,13 +198,7 @@ async fn dead_during_transfer(world: &World) -> Result<(), Failure> {
     let member = follower(world)?;
     let since = world.timeline.now();
     world.kill(&member, "an ordinary member").await?;
-    let watcher = world.watcher()?;
-    let target = || {
-        let look = watcher.latest();
-        let (_, transfer) = look.transfers().into_iter().next()?;
-        world.ecs.task(&format!("t{}", look.task_of(transfer.to)?))
-    };
-    let target = world.aim("a transfer", timing::REPAIRED, target).await?;
+    let target = world.transfer_target().await?;
     world
         .kill(&target, "it is the target of a transfer")
         .await?;

@@ -12,6 +12,7 @@ mod deployments;
 mod disks;
 mod diverged;
 mod dns_faults;
+mod drains;
 mod early_writes;
 mod first_write;
 mod grow;
@@ -176,6 +177,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &rollouts::ROLLOUT_WITHOUT_PROTECTION,
     &rollouts::ROLLOUT_BAD_IMAGE,
     &rollouts::ROLLBACK,
+    &drains::SCENARIO,
     &deployments::SCENARIO,
     &smoke_test::SCENARIO,
     &two_versions::SCENARIO,

@@ -245,6 +245,17 @@ impl World {
         self.fault(&[task], "resumed");
     }
 
+    /// Waits until a transfer is running, and returns its target.
+    pub(crate) async fn transfer_target(&self) -> Result<Arc<Task>, Failure> {
+        let watcher = self.watcher()?;
+        let target = || {
+            let look = watcher.latest();
+            let (_, transfer) = look.transfers().into_iter().next()?;
+            self.ecs.task(&format!("t{}", look.task_of(transfer.to)?))
+        };
+        self.aim("a transfer", timing::REPAIRED, target).await
+    }
+
     /// Waits until a sample of the replica placement satisfies a condition.
     ///
     /// # Errors
