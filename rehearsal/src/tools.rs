@@ -116,12 +116,7 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
     ) {
         println!("building the entrypoint ({profile})");
         let mut build = Command::new(cargo);
-        build.args([
-            "build",
-            "--quiet",
-            "--package=entrypoint",
-            "--bin=entrypoint",
-        ]);
+        build.args(["build", "--package=entrypoint", "--bin=entrypoint"]);
         build
             .arg("--target-dir")
             .arg(target)
