@@ -29,6 +29,7 @@ pub(crate) struct Incomplete {
 #[derive(Debug)]
 struct PendingReplica {
     shard: ShardRef,
+    from: PeerId,
     to: PeerId,
     /// The data that the transfer's source is missing, and that its target will therefore miss too.
     missing_data: Option<MissingData>,
@@ -94,6 +95,12 @@ impl Incomplete {
                 }
             }
         }
+        // A comparison that began before a transfer can still mark its source.
+        for pending in &mut self.pending {
+            let marks = self.replicas.get(&pending.shard);
+            let of_source = marks.and_then(|marks| marks.get(&pending.from)).copied();
+            pending.missing_data = pending.missing_data.max(of_source);
+        }
         for completed in self.take_completed(view) {
             let copies = self.replicas.entry(completed.shard).or_default();
             match completed.missing_data {
@@ -146,6 +153,7 @@ impl Incomplete {
             let replicas = self.replicas.get(shard);
             self.pending.push(PendingReplica {
                 shard: shard.clone(),
+                from,
                 to,
                 missing_data: replicas.and_then(|replicas| replicas.get(&from)).copied(),
             });
@@ -295,6 +303,17 @@ mod tests {
         known.begun(&replicate());
         known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Points));
+    }
+
+    #[test]
+    fn a_mark_that_reaches_the_source_during_a_transfer_stays_on_the_target() {
+        let mut known = Incomplete::default();
+        known.begun(&replicate());
+        let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
+        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
+        known.observe(&source.into(), &seen("Recovery", transfer));
+        known.observe(&Found::new(), &seen("Active", ""));
+        assert_eq!(lacks(&known), Some(MissingData::Writes));
     }
 
     #[test]
