@@ -32,6 +32,8 @@ mod guards;
 mod large;
 #[path = "repair/liveness.rs"]
 mod liveness;
+#[path = "repair/marked_drains.rs"]
+mod marked_drains;
 #[path = "repair/memories.rs"]
 mod memories;
 #[path = "repair/missing_writes.rs"]

@@ -21,7 +21,7 @@ use crate::ids::PeerId;
 /// The newest write number (tick) that a replica has seen for each Qdrant clock, keyed by peer and clock id.
 pub type Ticks = BTreeMap<(PeerId, u32), u64>;
 
-/// The kind of data that a replica is missing.
+/// The kind of data that a replica is missing, from the weakest evidence to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {

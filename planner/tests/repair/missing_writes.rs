@@ -195,13 +195,13 @@ fn unknown_clocks_neither_prove_nor_end_a_divergence() {
     assert_eq!(divergence.of(DivergenceState::Diverged).count(), 0);
 }
 
-fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
+pub fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
     let shard = collection(view).shards.get_mut(&ShardId(0)).unwrap();
     shard.replicas.get_mut(&peer).unwrap().missing_data = lack;
 }
 
 /// Like [`good`], but `c/0` has all three replicas, and the one on peer 2 is missing writes.
-fn incomplete() -> ClusterView {
+pub fn incomplete() -> ClusterView {
     let mut view = good();
     collection(&mut view).factor = 3;
     hold(&mut view, 0, FOUR, true);
@@ -209,7 +209,12 @@ fn incomplete() -> ClusterView {
     view
 }
 
-fn replicate(from: PeerId, to: PeerId) -> RepairAction {
+pub fn drop_first() -> RepairAction {
+    let (shard, peer) = (shard(0), ONE);
+    RepairAction::DropReplica { shard, peer }
+}
+
+pub fn replicate(from: PeerId, to: PeerId) -> RepairAction {
     let shard = shard(0);
     RepairAction::Replicate { shard, from, to }
 }
@@ -319,7 +324,7 @@ fn no_replica_is_rebuilt_when_none_is_complete() {
 
 /// The shard lost a replica in zone c, where a new task has started. The only remaining replica in that zone is
 /// missing writes.
-fn short() -> ClusterView {
+pub fn short() -> ClusterView {
     let mut view = incomplete();
     unhold(&mut view, 0, FOUR);
     view.peers.get_mut(&TWO).unwrap().zone = Some("c".into());
@@ -330,7 +335,7 @@ fn short() -> ClusterView {
     view
 }
 
-fn planned(view: &ClusterView) -> Option<RepairAction> {
+pub fn planned(view: &ClusterView) -> Option<RepairAction> {
     let plan = plan_repairs(
         &ControllerSettings::default(),
         &ControllerMemory::default(),
@@ -373,64 +378,9 @@ fn the_plan_rebuilds_an_incomplete_replica_from_a_complete_one() {
     assert_eq!(planned(&view), None, "an operator must decide");
 }
 
-/// Like [`incomplete`], but peer 1 is draining and every other peer already holds the shard.
-fn draining_without_target() -> ClusterView {
-    let mut view = incomplete();
-    view.peers.remove(&THREE);
-    collection(&mut view).shards.remove(&ShardId(1));
-    view.wanted_tasks = Some(2);
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
-    view.service.orders.leaving = Some(DrainOrder {
-        task: "t".into(),
-        peer: ONE,
-        why: DrainReason::Surplus,
-        released: false,
-    });
-    view
-}
-
-#[test]
-fn a_drain_that_waits_for_an_incomplete_replica_does_not_block_its_rebuild() {
-    for active in [true, false] {
-        let mut view = draining_without_target();
-        hold(&mut view, 0, ONE, active);
-        let first = planned(&view);
-        assert!(
-            matches!(first, Some(RepairAction::Replicate { to: TWO, .. })),
-            "{first:?}"
-        );
-        lack(&mut view, TWO, None);
-        let (shard, peer) = (shard(0), ONE);
-        assert_eq!(
-            planned(&view),
-            Some(RepairAction::DropReplica { shard, peer })
-        );
-    }
-}
-
-#[test]
-fn a_replica_is_not_rebuilt_while_a_draining_holder_stops_or_is_unreachable() {
-    let whole = || Refusal::NotWhole(shard(0));
-    let changes: Vec<Change> = vec![
-        (
-            |v| v.peers.get_mut(&ONE).unwrap().details.ending = true,
-            whole(),
-        ),
-        (|v| live(v, ONE, unsure()), whole()),
-    ];
-    check(
-        &draining_without_target(),
-        |view| may(view, replicate(FOUR, TWO)),
-        changes,
-    );
-}
-
 #[test]
 fn a_drop_never_leaves_only_incomplete_replicas() {
-    let drop = RepairAction::DropReplica {
-        shard: shard(0),
-        peer: ONE,
-    };
+    let drop = drop_first();
     let mut ends = incomplete();
     unhold(&mut ends, 0, FOUR);
     ends.peers.get_mut(&ONE).unwrap().details.ending = true;
@@ -457,10 +407,7 @@ fn a_drop_never_leaves_only_incomplete_replicas() {
 
 #[test]
 fn a_dead_peers_complete_replica_is_kept_while_the_only_other_one_is_stopping() {
-    let drop = RepairAction::DropReplica {
-        shard: shard(0),
-        peer: ONE,
-    };
+    let drop = drop_first();
     let mut view = incomplete();
     live(&mut view, ONE, dead(Duration::ZERO));
     assert_eq!(may(&view, drop.clone()), Ok(()));

@@ -36,17 +36,33 @@ pub(crate) fn has_replacement_on(
 }
 
 /// The peers with an Active replica that can replace the one on peer `without`. A replica that is missing data only
-/// qualifies if the one on `without` is missing data too.
+/// qualifies if the evidence against the one on `without` is at least as strong.
 pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
-    let is_incomplete = |replica: &Replica| replica.missing_data.is_some();
-    let itself = shard.replicas.get(&without).is_some_and(is_incomplete);
-    let others = shard
+    let own = shard.replicas.get(&without).and_then(|it| it.missing_data);
+    let qualifies = move |(peer, replica): &(&PeerId, &Replica)| {
+        **peer != without && replica.is_active() && replica.missing_data <= own
+    };
+    shard
         .replicas
         .iter()
-        .filter(move |(peer, _)| **peer != without);
-    let others = others
-        .filter(move |(_, replica)| replica.is_active() && (itself || !is_incomplete(replica)));
-    others.map(|(peer, _)| *peer)
+        .filter(qualifies)
+        .map(|(peer, _)| *peer)
+}
+
+/// The number of replicas on eligible peers that count when the one on the draining peer `from` is dropped.
+///
+/// An inactive replica needs only one replacement, and then marked replicas count too: they cannot be compared or
+/// rebuilt until it is gone.
+pub(crate) fn remaining_after_drain(view: &ClusterView, shard: &Shard, from: PeerId) -> usize {
+    let stays = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
+    let replacements = replacement_peers(shard, from).filter(stays).count();
+    if replacements == 0 || shard.replicas.get(&from).is_some_and(Replica::is_active) {
+        return replacements;
+    }
+    let replicas = shard.replicas.iter();
+    replicas
+        .filter(|(peer, it)| it.is_active() && stays(peer))
+        .count()
 }
 
 /// The collection, if it could be read and is not being restored or resharded.

@@ -7,8 +7,8 @@ use crate::repair::cluster_view::{
 };
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::{
-    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable, replacement_peers,
-    transfer_refusal,
+    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable,
+    remaining_after_drain, transfer_refusal,
 };
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
@@ -138,9 +138,7 @@ pub(super) fn may_drop(
             }
         }
         Liveness::Alive if listed.leaving => {
-            let rest = replacement_peers(replica_set, peer)
-                .filter(|p| is_eligible(view, *p))
-                .count();
+            let rest = remaining_after_drain(view, replica_set, peer);
             let reported = reported_factor(view, &shard.collection)?;
             let factor = drain_factor(view, shard, replica_set, peer, reported);
             match rest >= min_remaining_replicas(factor, view) {
@@ -268,18 +266,16 @@ fn may_rebuild(
         .filter(|peer| peer.is_eligible())
         .count();
     let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
-    let is_draining = |peer: &PeerId| {
-        let member = view.peers.get(peer);
-        view.alive(*peer) && member.is_some_and(|it| it.leaving && !it.details.ending)
-    };
-    let intact = |(peer, replica): &(&PeerId, &Replica)| {
-        replica.is_active() && (is_eligible(view, **peer) || is_draining(peer))
-    };
-    // The controller does not resynchronize an inactive replica on a draining peer, so nothing waits for it.
-    let mut replicas = replica_set.replicas.iter();
-    match replicas.clone().filter(intact).count() >= wanted
-        && replicas.all(|it| intact(&it) || is_draining(it.0))
-    {
+    let holders = replica_set.replicas.iter().filter_map(|(id, replica)| {
+        let peer = view.peers.get(id)?;
+        let keeps_running =
+            peer.is_eligible() || (peer.leaving && view.alive(*id) && !peer.details.ending);
+        (replica.is_active() && keeps_running).then_some((*id, peer))
+    });
+    let is_whole = holders.clone().count() >= wanted.max(replica_set.replicas.len());
+    // ECS is waiting to stop a draining task, so without protection it must not hold the only Active replica.
+    let mut others = holders.filter(|(id, _)| *id != to);
+    match is_whole && others.any(|(_, peer)| peer.is_eligible() || peer.is_protected()) {
         true => Ok(()),
         false => Err(Refusal::NotWhole(shard.clone())),
     }

@@ -14,7 +14,10 @@ mod rewrite;
 pub use refusal::Refusal;
 pub use rewrite::may_rewrite;
 
-pub(crate) use checks::{has_healthy_replica, replacement_peers, transfer_refusal};
+pub(crate) use checks::{
+    has_healthy_replica, has_replacement_on, remaining_after_drain, replacement_peers,
+    transfer_refusal,
+};
 pub(crate) use copies::{away, should_abort};
 pub(crate) use drain::{blocks, obsolete_drain};
 pub(crate) use fit::strands_others;

@@ -10,7 +10,7 @@ use crate::names::ShardRef;
 use crate::records::DrainOrder;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
-use crate::repair::guard::{Refusal, replacement_peers};
+use crate::repair::guard::{Refusal, remaining_after_drain};
 use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::{Reserve, Size};
@@ -68,12 +68,11 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
     let held = held.iter().filter_map(|name| {
         let collection = view.collection(&name.collection)?;
         let shard = collection.shards.get(&name.shard)?;
-        let rest = replacement_peers(shard, from).filter(|peer| eligible.contains_key(peer));
         Some(Held {
             name,
             shard,
             factor: drain_factor(view, name, shard, from, collection.factor),
-            rest: rest.count(),
+            rest: remaining_after_drain(view, shard, from),
         })
     });
     let (spare, mut needed): (Vec<_>, Vec<_>) =

@@ -1,10 +1,10 @@
-//! Step: remove the replicas and peers of tasks that are shutting down. Time is short, so only a shard's last replica
-//! is moved; the others are dropped. The controller's own peer comes last.
+//! Step: remove the replicas and peers of tasks that are shutting down. Time is short, so only a shard's last complete
+//! replica is moved; the others are dropped. The controller's own peer comes last.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::guard::has_healthy_replica;
+use crate::repair::guard::{has_healthy_replica, has_replacement_on};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::Reserve;
 use crate::repair::shortage::Blocked;
@@ -41,9 +41,10 @@ fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     chosen
 }
 
-/// Moves the only replica of a shard with replication factor 1. It waits until the peer has stopped serving clients,
-/// because ECS may stop all other tasks meanwhile, which makes the move pointless. A task on an older image does not
-/// report that state and would not wait for the transfer, so its replicas are not moved.
+/// Moves the only replica of a shard with replication factor 1, or the only complete one of any shard. It waits until
+/// the peer has stopped serving clients, because ECS may stop all other tasks meanwhile, which makes the move pointless.
+/// A task on an older image does not report that state and would not wait for the transfer, so its replicas are not
+/// moved.
 fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
     let view = builder.view;
     let waits = view
@@ -56,12 +57,12 @@ fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerI
     let Some(shard) = collection.shards.get(&name.shard) else {
         return false;
     };
-    if !waits
-        || collection.factor > 1
-        || has_healthy_replica(view, shard)
-        || builder.workload.unread
-        || builder.is_transferring(name)
-    {
+    let is_irreplaceable = match has_healthy_replica(view, shard) {
+        true => !has_replacement_on(view, shard, from, |peer| !peer.details.ending),
+        // With a higher factor, repair replicates the shard.
+        false => collection.factor <= 1,
+    };
+    if !waits || !is_irreplaceable || builder.workload.unread || builder.is_transferring(name) {
         return false;
     }
     let places = builder.places(name, shard, Some(from), Reserve::Margin);

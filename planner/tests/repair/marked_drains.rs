@@ -1,0 +1,187 @@
+//! A drain or a stop keeps the best replica of a shard with marked replicas, and does not block their repair.
+
+use planner::names::ShardId;
+use planner::records::{DrainOrder, DrainReason, Protection};
+use planner::repair::action::RepairAction;
+use planner::repair::cluster_view::{ClusterView, Replica};
+use planner::repair::guard::Refusal;
+use planner::repair::missing_writes::MissingData;
+
+use crate::guards::{
+    Change, FOUR, ONE, THREE, TWO, check, collection, hold, live, may, shard, unhold, unsure,
+};
+use crate::missing_writes::{drop_first, incomplete, lack, planned, replicate, short};
+
+/// Like [`incomplete`], but peer 1 is draining and every other peer already holds the shard.
+fn draining_without_target() -> ClusterView {
+    let mut view = incomplete();
+    view.peers.remove(&THREE);
+    collection(&mut view).shards.remove(&ShardId(1));
+    view.wanted_tasks = Some(2);
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.service.orders.leaving = Some(DrainOrder {
+        task: "t".into(),
+        peer: ONE,
+        why: DrainReason::Surplus,
+        released: false,
+    });
+    view
+}
+
+#[test]
+fn a_drain_that_waits_for_an_incomplete_replica_does_not_block_its_rebuild() {
+    let mut view = draining_without_target();
+    assert_eq!(planned(&view), Some(replicate(ONE, TWO)));
+    lack(&mut view, TWO, None);
+    assert_eq!(planned(&view), Some(drop_first()));
+}
+
+#[test]
+fn a_drain_drops_an_inactive_replica_that_blocks_the_repair_of_a_marked_one() {
+    for mark in [MissingData::Unclear, MissingData::Writes] {
+        let mut view = draining_without_target();
+        hold(&mut view, 0, ONE, false);
+        lack(&mut view, TWO, Some(mark));
+        assert_eq!(planned(&view), Some(drop_first()));
+        lack(&mut view, FOUR, Some(mark));
+        let none_is_complete = may(&view, drop_first());
+        assert_eq!(none_is_complete, Err(Refusal::StillWanted(shard(0))));
+    }
+}
+
+/// The first replica has the newest writes but fewer points, so an operator must decide.
+#[test]
+fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
+    let mut view = draining_without_target();
+    lack(&mut view, ONE, Some(MissingData::Unclear));
+    lack(&mut view, FOUR, Some(MissingData::Writes));
+    assert_eq!(
+        may(&view, drop_first()),
+        Err(Refusal::StillWanted(shard(0)))
+    );
+    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    assert_eq!(may(&view, drop_first()), Err(Refusal::LastCopy(shard(0))));
+    lack(&mut view, ONE, Some(MissingData::Writes));
+    assert_eq!(may(&view, drop_first()), Ok(()));
+}
+
+#[test]
+fn the_only_complete_replica_moves_off_a_stopping_task() {
+    let mut view = short();
+    collection(&mut view).factor = 2;
+    let details = &mut view.peers.get_mut(&ONE).unwrap().details;
+    (details.ending, details.lingers) = (true, Some(false));
+    let (shard, from, to) = (shard(0), ONE, FOUR);
+    assert_eq!(
+        planned(&view),
+        Some(RepairAction::MoveReplica { shard, from, to })
+    );
+    lack(&mut view, TWO, None);
+    assert_eq!(planned(&view), Some(drop_first()));
+}
+
+#[test]
+fn a_rebuild_does_not_leave_the_shard_only_on_a_draining_task_that_ecs_may_stop() {
+    let mut view = draining_without_target();
+    collection(&mut view).factor = 2;
+    unhold(&mut view, 0, FOUR);
+    assert_eq!(
+        may(&view, replicate(ONE, TWO)),
+        Err(Refusal::NotWhole(shard(0)))
+    );
+    view.peers.get_mut(&ONE).unwrap().details.protection = Some(Protection::Held);
+    assert_eq!(may(&view, replicate(ONE, TWO)), Ok(()));
+}
+
+#[test]
+fn a_replica_is_not_rebuilt_while_a_draining_holder_stops_or_is_unreachable() {
+    let whole = || Refusal::NotWhole(shard(0));
+    let changes: Vec<Change> = vec![
+        (
+            |v| v.peers.get_mut(&ONE).unwrap().details.ending = true,
+            whole(),
+        ),
+        (|v| live(v, ONE, unsure()), whole()),
+    ];
+    check(
+        &draining_without_target(),
+        |view| may(view, replicate(FOUR, TWO)),
+        changes,
+    );
+}
+
+const MARKS: [Option<MissingData>; 4] = [
+    None,
+    Some(MissingData::Unclear),
+    Some(MissingData::Points),
+    Some(MissingData::Writes),
+];
+
+#[test]
+fn with_any_marks_a_drain_keeps_the_best_replica_and_ends_if_that_one_is_complete() {
+    for (is_active, has_target) in [(true, true), (true, false), (false, true), (false, false)] {
+        for combination in 0..MARKS.len().pow(3) {
+            let mut view = draining_without_target();
+            if has_target {
+                view.peers.insert(THREE, view.peers[&FOUR].clone());
+                view.wanted_tasks = Some(3);
+            }
+            hold(&mut view, 0, ONE, is_active);
+            for (digit, peer) in (0..).zip([ONE, TWO, FOUR]) {
+                lack(
+                    &mut view,
+                    peer,
+                    MARKS[combination / MARKS.len().pow(digit) % MARKS.len()],
+                );
+            }
+            let (before, best) = (view.shard(&shard(0)).cloned(), best_mark(&view));
+            let steps = (0..10).take_while(|_| advance(&mut view)).count();
+            let after = view.shard(&shard(0)).unwrap();
+            let story = format!("{before:?} became {after:?} in {steps} steps");
+            assert!(steps < 10 && best_mark(&view) == best, "{story}");
+            assert!(
+                best.is_some() || !after.replicas.contains_key(&ONE),
+                "{story}"
+            );
+        }
+    }
+}
+
+fn best_mark(view: &ClusterView) -> Option<MissingData> {
+    let replicas = view.shard(&shard(0)).unwrap().replicas.values();
+    replicas
+        .filter(|it| it.is_active())
+        .map(|it| it.missing_data)
+        .min()
+        .unwrap()
+}
+
+/// Completes the next planned change of a replica, or else a comparison. Returns whether anything changed.
+fn advance(view: &mut ClusterView) -> bool {
+    let action = planned(view);
+    let replicas = &mut collection(view)
+        .shards
+        .get_mut(&ShardId(0))
+        .unwrap()
+        .replicas;
+    match action {
+        Some(RepairAction::DropReplica { peer, .. }) => drop(replicas.remove(&peer)),
+        Some(RepairAction::Replicate { from, to, .. }) => {
+            drop(replicas.insert(to, replicas[&from].clone()))
+        }
+        Some(RepairAction::MoveReplica { from, to, .. }) => {
+            let moved = replicas.remove(&from).unwrap();
+            replicas.insert(to, moved);
+        }
+        _ => {
+            // A comparison needs every replica to be Active, and no vote counts while one is behind.
+            let votes =
+                |it: &Replica| it.is_active() && it.missing_data != Some(MissingData::Writes);
+            let compares = replicas.values().all(votes)
+                && replicas.values().any(|it| it.missing_data.is_none());
+            let mut marked = replicas.values_mut().filter(|_| compares);
+            return marked.any(|it| it.missing_data.take().is_some());
+        }
+    }
+    true
+}
