@@ -65,12 +65,33 @@ fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
     assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
-#[test]
-fn the_only_complete_replica_moves_off_a_stopping_task() {
+/// Peer 1 is stopping with the only complete replica of `c/0`, and peer 4 is free.
+fn stopping() -> ClusterView {
     let mut view = short();
     collection(&mut view).factor = 2;
     let details = &mut view.peers.get_mut(&ONE).unwrap().details;
     (details.ending, details.lingers) = (true, Some(false));
+    view
+}
+
+#[test]
+fn a_stopping_tasks_only_replica_is_saved_before_its_only_complete_one() {
+    for factor in [1, 2] {
+        let mut view = stopping();
+        let collection = collection(&mut view);
+        collection.factor = factor;
+        collection
+            .shards
+            .insert(ShardId(1), collection.shards[&ShardId(0)].clone());
+        unhold(&mut view, 1, TWO);
+        let first = planned(&view).unwrap();
+        assert_eq!(first.transfer().unwrap().0, &shard(1), "{first}");
+    }
+}
+
+#[test]
+fn the_only_complete_replica_moves_off_a_stopping_task() {
+    let mut view = stopping();
     let (shard, from, to) = (shard(0), ONE, FOUR);
     assert_eq!(
         planned(&view),

@@ -4,6 +4,7 @@
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{has_healthy_replica, has_replacement_on};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::Reserve;
@@ -34,40 +35,65 @@ fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     if builder.drop_copies(&held, peer, &Purpose::Ending) {
         return true;
     }
+    let (moves, reserve) = to_move(builder.view, &held, peer);
     let mut chosen = false;
-    for shard in &held {
-        chosen |= builder.has_room() && move_only_replica(builder, shard, peer);
+    for shard in moves {
+        chosen |= builder.has_room() && move_replica(builder, shard, peer, reserve);
     }
     chosen
 }
 
-/// Moves the only replica of a shard with replication factor 1, or the only complete one of any shard. It waits until
-/// the peer has stopped serving clients, because ECS may stop all other tasks meanwhile, which makes the move pointless.
-/// A task on an older image does not report that state and would not wait for the transfer, so its replicas are not
-/// moved.
-fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
+/// The replicas to move off the stopping peer, and the room that they must leave on their targets.
+///
+/// A shard's only replica comes first; if its replication factor is above 1, repair replicates it instead. Once there
+/// is none, a replica is moved if all others of its shard are missing data.
+fn to_move<'a>(
+    view: &ClusterView,
+    held: &'a [ShardRef],
+    from: PeerId,
+) -> (Vec<&'a ShardRef>, Reserve) {
+    let is_only = |name: &&ShardRef| {
+        view.shard(name)
+            .is_some_and(|it| !has_healthy_replica(view, it))
+    };
+    let mut only: Vec<_> = held.iter().filter(is_only).collect();
+    if !only.is_empty() {
+        only.retain(|name| {
+            view.collection(&name.collection)
+                .is_some_and(|it| it.factor <= 1)
+        });
+        return (only, Reserve::Margin);
+    }
+    let is_best = |shard| !has_replacement_on(view, shard, from, |peer| !peer.details.ending);
+    let best = held
+        .iter()
+        .filter(|name| view.shard(name).is_some_and(is_best));
+    (best.collect(), Reserve::Minimal)
+}
+
+/// Moves a replica once the peer has stopped serving clients, because ECS may stop all other tasks meanwhile, which
+/// makes the move pointless. A task on an older image does not report that state and would not wait for the transfer,
+/// so its replicas are not moved.
+fn move_replica(
+    builder: &mut PlanBuilder<'_>,
+    name: &ShardRef,
+    from: PeerId,
+    reserve: Reserve,
+) -> bool {
     let view = builder.view;
     let waits = view
         .peers
         .get(&from)
         .is_some_and(|member| member.details.lingers == Some(false));
-    let Some(collection) = view.collection(&name.collection) else {
+    let Some(shard) = view.shard(name) else {
         return false;
     };
-    let Some(shard) = collection.shards.get(&name.shard) else {
-        return false;
-    };
-    let is_irreplaceable = match has_healthy_replica(view, shard) {
-        true => !has_replacement_on(view, shard, from, |peer| !peer.details.ending),
-        // With a higher factor, repair replicates the shard.
-        false => collection.factor <= 1,
-    };
-    if !waits || !is_irreplaceable || builder.workload.unread || builder.is_transferring(name) {
+    if !waits || builder.workload.unread || builder.is_transferring(name) {
         return false;
     }
-    let places = builder.places(name, shard, Some(from), Reserve::Margin);
+    let places = builder.places(name, shard, Some(from), reserve);
     if places.is_empty() {
-        builder.no_place(Blocked::Drain, name, shard, Reserve::Margin);
+        builder.no_place(Blocked::Drain, name, shard, reserve);
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
