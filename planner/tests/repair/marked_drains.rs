@@ -1,16 +1,16 @@
 //! A drain or a stop keeps the best replica of a shard with marked replicas, and does not block their repair.
 
 use planner::names::ShardId;
-use planner::records::{DrainOrder, DrainReason, Protection};
+use planner::records::Protection;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::guard::Refusal;
 use planner::repair::missing_writes::MissingData;
 
 use crate::guards::{
-    Change, FOUR, ONE, THREE, TWO, check, collection, hold, live, may, shard, unhold, unsure,
+    Change, FOUR, ONE, THREE, TWO, check, collection, ends, hold, live, may, shard, unhold, unsure,
 };
-use crate::missing_writes::{drop_first, incomplete, lack, planned, replicate, short};
+use crate::missing_writes::{drain_first, drop_first, incomplete, lack, planned, replicate, short};
 
 /// Like [`incomplete`], but peer 1 is draining and every other peer already holds the shard.
 fn draining_without_target() -> ClusterView {
@@ -18,13 +18,7 @@ fn draining_without_target() -> ClusterView {
     view.peers.remove(&THREE);
     collection(&mut view).shards.remove(&ShardId(1));
     view.wanted_tasks = Some(2);
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
-    view.service.orders.leaving = Some(DrainOrder {
-        task: "t".into(),
-        peer: ONE,
-        why: DrainReason::Surplus,
-        released: false,
-    });
+    drain_first(&mut view);
     view
 }
 
@@ -59,7 +53,7 @@ fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
         may(&view, drop_first()),
         Err(Refusal::StillWanted(shard(0)))
     );
-    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    ends(&mut view, ONE);
     assert_eq!(may(&view, drop_first()), Err(Refusal::LastCopy(shard(0))));
     lack(&mut view, ONE, Some(MissingData::Writes));
     assert_eq!(may(&view, drop_first()), Ok(()));
@@ -118,10 +112,7 @@ fn a_rebuild_does_not_leave_the_shard_only_on_a_draining_task_that_ecs_may_stop(
 fn a_replica_is_not_rebuilt_while_a_draining_holder_stops_or_is_unreachable() {
     let whole = || Refusal::NotWhole(shard(0));
     let changes: Vec<Change> = vec![
-        (
-            |v| v.peers.get_mut(&ONE).unwrap().details.ending = true,
-            whole(),
-        ),
+        (|v| ends(v, ONE), whole()),
         (|v| live(v, ONE, unsure()), whole()),
     ];
     check(

@@ -209,6 +209,16 @@ pub fn incomplete() -> ClusterView {
     view
 }
 
+pub fn drain_first(view: &mut ClusterView) {
+    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.service.orders.leaving = Some(DrainOrder {
+        task: "t".into(),
+        peer: ONE,
+        why: DrainReason::Surplus,
+        released: false,
+    });
+}
+
 pub fn drop_first() -> RepairAction {
     let (shard, peer) = (shard(0), ONE);
     RepairAction::DropReplica { shard, peer }
@@ -390,13 +400,7 @@ fn a_drop_never_leaves_only_incomplete_replicas() {
 
     let mut leaves = incomplete();
     collection(&mut leaves).factor = 2;
-    leaves.peers.get_mut(&ONE).unwrap().leaving = true;
-    leaves.service.orders.leaving = Some(DrainOrder {
-        task: "t".into(),
-        peer: ONE,
-        why: DrainReason::Surplus,
-        released: false,
-    });
+    drain_first(&mut leaves);
     assert_eq!(
         may(&leaves, drop.clone()),
         Err(Refusal::StillWanted(shard(0)))
