@@ -1,14 +1,19 @@
 //! Random faults and rolling updates under a mixed client workload. `--seed` determines the faults, but not their
 //! timing. A violation does not end the run; the verdict counts violations by kind.
 
+mod causes;
 mod checks;
 mod client;
 mod clients;
 mod content;
+mod damage;
 mod deactivations;
+mod divergence;
 mod faults;
 mod history;
 mod layout;
+mod operator;
+mod outcomes;
 mod restore;
 mod run;
 mod schema;
@@ -16,13 +21,15 @@ mod snapshots;
 mod violations;
 mod writers;
 
+use planner::alarms::AlarmName;
+
 use super::prelude::*;
 use crate::ecs::cut::Cut;
 use crate::efs::Efs;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "chaos",
-    about: "random faults under contended writes, schema changes and snapshots; all replicas checked after each",
+    about: "random faults and silent damage under contended writes, schema changes and snapshots; all replicas checked after each",
     cases: &[Case {
         name: "",
         setup,
@@ -48,6 +55,10 @@ fn setup(setup: &mut Setup) {
             format!("{}s", restore::INTERVAL.as_secs()),
         ),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "5m".into()),
+        (
+            "ENTRYPOINT_DIVERGENCE_INTERVAL",
+            format!("{}ms", divergence::INTERVAL.as_millis()),
+        ),
         // Small shards are cheap to create and to transfer.
         ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB", "1".into()),
         (
@@ -72,4 +83,7 @@ fn setup(setup: &mut Setup) {
     // Clients create and delete points during a backup, so its point count may be outside the range of the counts taken
     // before and after it. The restored points are compared one by one instead.
     setup.allowed.events.push("restore.counts");
+    // `causes` checks each reported difference between replicas against the fault.
+    setup.allowed.events.push("divergence.*");
+    setup.allowed.alarms.push(AlarmName::CopiesDiverged);
 }

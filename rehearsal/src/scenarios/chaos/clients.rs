@@ -21,6 +21,8 @@ use crate::world::points::rest::Target;
 pub(super) const POINTS: &str = "points";
 /// The collection with custom sharding. Clients create and delete its shard keys.
 pub(super) const TENANTS: &str = "tenants";
+/// The collection in which single replicas are damaged. It is never restored, because a backup may include the damage.
+pub(super) const DAMAGED: &str = "damaged";
 /// The shard key of [`TENANTS`] that is never deleted.
 const PERMANENT_KEY: &str = "permanent";
 /// Maximum number of nodes that a client tries for one write.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Error};
 use super::clients::version;
-use super::history::History;
+use super::history::{History, Op};
 use super::layout::Layout;
 use crate::ecs::task::Task;
 use crate::verdict::Failure;
@@ -32,10 +32,14 @@ pub(super) struct Replica {
 #[derive(Debug, Clone)]
 pub(super) struct BadPoint {
     pub(super) id: u64,
+    /// The point's shard, if any replica holds the point.
+    pub(super) shard: Option<u32>,
     /// Whether the replicas hold different values.
     pub(super) differs: bool,
     /// How a replica's value contradicts the point's write history, if it does.
     pub(super) wrong: Option<Wrong>,
+    /// The kind of write that produced a valid value, if any replica has one. An absent point counts as deleted.
+    pub(super) valid: Option<Op>,
     values: String,
 }
 
@@ -77,7 +81,8 @@ pub(super) async fn read(
     try_join_all(reads).await
 }
 
-async fn scroll(
+/// Reads one replica from its own node.
+pub(super) async fn scroll(
     client: &Client,
     task: &Task,
     target: Target,
@@ -124,7 +129,12 @@ pub(super) fn judge(replicas: &[&Replica], history: &History<u64>) -> Vec<BadPoi
         .collect()
 }
 
-fn judge_point(replicas: &[&Replica], history: &History<u64>, id: u64) -> Option<BadPoint> {
+/// Checks one point against the write history.
+pub(super) fn judge_point(
+    replicas: &[&Replica],
+    history: &History<u64>,
+    id: u64,
+) -> Option<BadPoint> {
     // A point belongs to a shard if any replica of that shard holds it.
     let holding = replicas
         .iter()
@@ -138,10 +148,11 @@ fn judge_point(replicas: &[&Replica], history: &History<u64>, id: u64) -> Option
         .map(|replica| replica.points.get(&id))
         .collect();
     values.dedup();
-    let wrong = values.iter().find_map(|value| match value.map(version) {
+    let judge = |value: &Option<&Value>| match value.map(version) {
         Some(None) => Some(Wrong::Foreign),
         found => history.judge(&id, found.flatten()),
-    });
+    };
+    let wrong = values.iter().find_map(judge);
     let differs = values.len() > 1;
     let line = |replica: &&Replica| {
         let value = replica
@@ -152,21 +163,27 @@ fn judge_point(replicas: &[&Replica], history: &History<u64>, id: u64) -> Option
     };
     (differs || wrong.is_some()).then(|| BadPoint {
         id,
+        shard: shards.first().copied(),
         differs,
         wrong,
+        valid: values
+            .iter()
+            .find(|value| judge(value).is_none())
+            .map(|value| value.map_or(Op::Delete, |_| Op::Upsert)),
         values: concerned.map(line).collect(),
     })
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::clients::PointWrite;
     use super::super::history::Op::Upsert;
     use super::super::history::tests::history;
     use super::*;
 
-    /// Returns the violations found when each replica of shard 0 holds the given write of point 1. Shard 1 is empty.
-    fn failures(stamps: &[Option<usize>]) -> Vec<Failure> {
+    /// Builds the replicas of collection `c`, in which each replica of shard 0 holds the given write of point 1 and
+    /// shard 1 is empty, and a history in which write 0 is superseded, 1 is acknowledged and 2 is not.
+    pub(in super::super) fn replicas(stamps: &[Option<usize>]) -> (Vec<Replica>, History<u64>) {
         let target = Target::from("c");
         let point =
             |stamp| PointWrite::new(&target, 1..2, Upsert).request(stamp).2["points"][0].take();
@@ -186,6 +203,11 @@ mod tests {
             (Upsert, 2, Some(4)),
             (Upsert, 3, None),
         ]);
+        (replicas, history)
+    }
+
+    fn failures(stamps: &[Option<usize>]) -> Vec<Failure> {
+        let (target, (replicas, history)) = (Target::from("c"), replicas(stamps));
         let bad = judge(&replicas.iter().collect::<Vec<_>>(), &history);
         bad.iter()
             .map(|point| point.failure(&target, &history))

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use super::clients::Clients;
+use super::damage::{Damage, Then};
 use crate::dns::Mode;
 use crate::efs;
 use crate::lock;
@@ -30,10 +32,19 @@ pub(super) enum Fault {
     StoreSlow,
     DnsEmpty,
     DnsStale,
+    /// One replica is damaged silently. No other fault is drawn with it, so that an intact replica survives.
+    Damage(Then),
+}
+
+/// What the faults left for the run to follow up.
+pub(super) struct Caused {
+    /// The tasks that came back from a freeze or partition.
+    pub(super) returned: Vec<Arc<Task>>,
+    pub(super) damage: Option<Damage>,
 }
 
 /// Every fault with its weight. Rolling updates are rare because they take much longer than other faults.
-const ALL: [(Fault, usize); 22] = [
+const ALL: [(Fault, usize); 28] = [
     (Fault::Kill(Victims::Follower), 6),
     (Fault::Kill(Victims::Leader), 6),
     (Fault::Kill(Victims::Zone), 4),
@@ -56,6 +67,12 @@ const ALL: [(Fault, usize); 22] = [
     (Fault::StoreSlow, 3),
     (Fault::DnsEmpty, 3),
     (Fault::DnsStale, 3),
+    (Fault::Damage(Then::Nothing), 8),
+    (Fault::Damage(Then::Kill), 16),
+    (Fault::Damage(Then::Stop), 6),
+    (Fault::Damage(Then::Deploy), 2),
+    (Fault::Damage(Then::KillAndDeploy), 2),
+    (Fault::Damage(Then::StoreHangs), 2),
 ];
 
 /// Durations of persistent faults, in milliseconds. Most are close to the write timeouts, the election timeout or the
@@ -70,7 +87,9 @@ impl Fault {
             Self::Away(_, Away::CutOffFromStore) => {
                 setup.breakable_network && setup.breakable_store
             }
-            Self::StoreHangs | Self::StoreSlow => setup.breakable_store,
+            Self::StoreHangs | Self::StoreSlow | Self::Damage(Then::StoreHangs) => {
+                setup.breakable_store
+            }
             _ => true,
         }
     }
@@ -79,13 +98,27 @@ impl Fault {
     fn lasts(self) -> bool {
         !matches!(
             self,
-            Self::Kill(_) | Self::Stop(_) | Self::Crash(_) | Self::Deploy | Self::RollBack
+            Self::Kill(_)
+                | Self::Stop(_)
+                | Self::Crash(_)
+                | Self::Deploy
+                | Self::RollBack
+                | Self::Damage(_)
         )
     }
 
     /// Whether the fault ends a task without draining it first.
     pub(super) fn removes_disks(self) -> bool {
-        matches!(self, Self::Kill(_) | Self::Stop(_))
+        matches!(
+            self,
+            Self::Kill(_)
+                | Self::Stop(_)
+                | Self::Damage(Then::Kill | Then::KillAndDeploy | Then::Stop)
+        )
+    }
+
+    fn damages(self) -> bool {
+        matches!(self, Self::Damage(_))
     }
 
     fn victims(self) -> Option<Victims> {
@@ -108,27 +141,31 @@ impl Fault {
 /// Picks one fault, or two simultaneous ones, from the seed.
 pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     let filter = world.fault_filter.as_deref().unwrap_or_default();
-    let deck: Vec<Fault> = ALL
+    let mut deck: Vec<Fault> = ALL
         .into_iter()
         .filter(|(fault, _)| fault.possible(&world.setup) && format!("{fault:?}").contains(filter))
         .flat_map(|(fault, weight)| std::iter::repeat_n(fault, weight))
         .collect();
-    let draw = || deck.get(world.draw(deck.len())).copied();
-    let first = draw().ok_or_else(|| {
+    let draw = |deck: &[Fault]| deck.get(world.draw(deck.len())).copied();
+    let first = draw(&deck).ok_or_else(|| {
         anyhow::anyhow!("no fault that this machine can cause has `{filter}` in its name")
     })?;
-    let second = draw().filter(|second| *second != first && first.hits() + second.hits() <= 2);
+    if first.damages() {
+        return Ok(vec![first]);
+    }
+    deck.retain(|fault| !fault.damages());
+    let second = draw(&deck).filter(|second| *second != first && first.hits() + second.hits() <= 2);
     let second = second.filter(|_| world.draw(3) == 0);
     Ok([first].into_iter().chain(second).collect())
 }
 
-/// Injects the faults, then clears the persistent ones. Adds each victim to `touched` before its fault is injected, and
-/// returns the tasks that came back.
+/// Injects the faults, then clears the persistent ones. Adds each victim to `touched` before its fault is injected.
 pub(super) async fn cause(
-    world: &World,
+    clients: &Clients<'_>,
     faults: &[Fault],
     touched: &Mutex<BTreeSet<usize>>,
-) -> Result<Vec<Arc<Task>>, Failure> {
+) -> Result<Caused, Failure> {
+    let (world, mut damage) = (clients.world, None);
     let (mut hit, mut absences, mut returned) = (Vec::new(), Vec::new(), Vec::new());
     for fault in faults {
         let tasks = match fault.victims() {
@@ -151,6 +188,7 @@ pub(super) async fn cause(
             Fault::StoreSlow => set_store(world, efs::Fault::Slow(timing::CHECK)),
             Fault::DnsEmpty => set_dns(world, Mode::Empty),
             Fault::DnsStale => set_dns(world, Mode::Stale),
+            Fault::Damage(then) => damage = Some(Damage::cause(clients, then, touched).await?),
         }
         hit.extend(tasks);
     }
@@ -169,7 +207,7 @@ pub(super) async fn cause(
     for absence in absences {
         world.bring_back(absence);
     }
-    Ok(returned)
+    Ok(Caused { returned, damage })
 }
 
 fn crash(world: &World, task: &Arc<Task>) {
@@ -178,7 +216,7 @@ fn crash(world: &World, task: &Arc<Task>) {
     task.crash();
 }
 
-fn set_store(world: &World, fault: efs::Fault) {
+pub(super) fn set_store(world: &World, fault: efs::Fault) {
     if world.setup.breakable_store {
         world.efs.set(fault);
         world.fault(&[], format!("store: {fault:?}"));

@@ -106,6 +106,14 @@ impl<K: Ord> History<K> {
         times.filter(move |at| *at > since)
     }
 
+    /// The keys with a write that began after `since` and was not acknowledged.
+    pub(super) fn unacknowledged(&self, since: f64) -> impl Iterator<Item = &K> {
+        self.keys().filter(move |key| {
+            self.of(key)
+                .any(|(_, write)| write.began > since && write.acknowledged().is_none())
+        })
+    }
+
     /// Returns the history that a backup started at `time` must reflect: later writes are optional.
     pub(super) fn cut_off_at(mut self, time: f64) -> Self {
         for write in &mut self.writes {
@@ -301,6 +309,13 @@ pub(super) mod tests {
         let concurrent = history(&[(Upsert, 0, Some(3)), (SetPayload, 1, Some(2))]);
         assert_eq!(judge(&concurrent, 0, None), None);
         assert_eq!(judge(&concurrent, 0, Some(1)), None);
+    }
+
+    #[test]
+    fn only_a_recent_write_without_an_answer_is_unacknowledged() {
+        let history = history(&[(Upsert, 2, None), (Upsert, 4, Some(5))]);
+        assert_eq!(history.unacknowledged(1.0).count(), 1);
+        assert_eq!(history.unacknowledged(3.0).count(), 0);
     }
 
     #[test]

@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Instant;
 
 use futures::future::{join, join4};
 use tokio_util::sync::CancellationToken;
 
+use super::causes::{Cause, Causes};
 use super::checks::Checks;
-use super::clients::{Clients, POINTS, TENANTS, permanent};
+use super::clients::{Clients, DAMAGED, POINTS, TENANTS, permanent};
 use super::deactivations::{Deactivations, HEALTHY, ReplicaId};
 use super::faults::{self, Fault};
 use super::layout::REPLICAS;
+use super::outcomes::Outcomes;
 use super::restore::Restores;
 use super::snapshots::Snapshots;
 use super::violations::Violations;
@@ -20,7 +23,7 @@ use super::writers::Writers;
 use super::{restore, schema};
 use crate::lock;
 use crate::scenarios::prelude::*;
-use crate::scenarios::repairing::USUAL;
+use crate::scenarios::repairing::{USUAL, Wanted};
 
 pub(super) async fn run(world: &World) -> Result<(), Failure> {
     let clients = Clients::new(world)?;
@@ -49,6 +52,8 @@ async fn prepare(world: &World) -> Result<(), Failure> {
     // Exempt `TENANTS` from the replica count check: a new shard key's Initializing replicas would count as missing.
     world.repairing.unpromised(TENANTS);
     world.create(&leader, POINTS, USUAL).await?;
+    let one_shard = Wanted { shards: 1, ..USUAL };
+    world.create(&leader, DAMAGED, one_shard).await?;
     world.create_custom(&leader, TENANTS, REPLICAS).await?;
     let [_, tenant] = permanent();
     world.create_key(&leader, &tenant, 1, None).await?;
@@ -56,6 +61,22 @@ async fn prepare(world: &World) -> Result<(), Failure> {
     world
         .repaired("the collections were created", since, world.size())
         .await
+}
+
+/// The process ids of all running Qdrants.
+fn qdrant_processes(world: &World) -> BTreeSet<i32> {
+    let tasks = world.ecs.running();
+    tasks.iter().flat_map(|task| task.below()).collect()
+}
+
+/// How the cluster recovered from one fault while the clients were running.
+struct Repair {
+    /// The time from the end of the fault until the tasks and replicas were back in place.
+    seconds: f64,
+    /// The points of [`DAMAGED`] that the fault damaged.
+    damaged: Range<u64>,
+    /// The violation, if the damage was neither repaired nor reported.
+    failure: Option<Failure>,
 }
 
 struct Run<'c> {
@@ -74,13 +95,14 @@ impl Run<'_> {
     async fn all_faults(&self) -> Result<(), Failure> {
         let world = self.world;
         let (mut checks, mut violations) = (Checks::default(), Violations::default());
+        let mut outcomes = Outcomes::default();
         let (began, mut number) = (Instant::now(), 0);
         while world
             .lasting
             .map_or(number < world.faults, |time| began.elapsed() < time)
         {
             number += 1;
-            let result = self.one_fault(number, &mut checks).await;
+            let result = self.one_fault(number, &mut checks, &mut outcomes).await;
             // Stop if the cluster was not repaired: another fault could make data loss unavoidable.
             let repaired = result.is_ok();
             let mut failures = result.unwrap_or_else(|failure| vec![failure]);
@@ -100,11 +122,17 @@ impl Run<'_> {
             world.step(format!("{name}: {tried}"));
         }
         world.step(format!("{number} faults in {:.0?}", began.elapsed()));
+        world.step(outcomes.to_string());
         violations.verdict()
     }
 
     /// Injects one fault under load and returns the violations found. Fails if the cluster is not repaired.
-    async fn one_fault(&self, number: usize, checks: &mut Checks) -> Result<Vec<Failure>, Failure> {
+    async fn one_fault(
+        &self,
+        number: usize,
+        checks: &mut Checks,
+        outcomes: &mut Outcomes,
+    ) -> Result<Vec<Failure>, Failure> {
         let (world, clients) = (self.world, self.clients);
         let faults = faults::draw(world)?;
         let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();
@@ -112,17 +140,18 @@ impl Run<'_> {
         world.step(format!("fault {number}: {name}"));
         lock(&self.touched).clear();
         let (began, pause) = (world.timeline.now(), CancellationToken::new());
+        let qdrants = qdrant_processes(world);
         // A collection recovered from an uploaded snapshot starts with one replica, so upload only if no fault will
         // destroy a disk.
         let may_upload = !faults.iter().any(|fault| fault.removes_disks());
-        let (repair_s, upload, (), ()) = join4(
+        let (repair, upload, (), ()) = join4(
             self.cause_and_repair(&faults, &name, &pause),
             self.snapshots.run(may_upload, &pause),
             self.writers.run(&pause),
             schema::run(clients, &self.writers, &pause),
         )
         .await;
-        let repair_s = repair_s?;
+        let repair = repair?;
         let paused = world.timeline.now();
         let (acknowledged, gap) = self.acknowledgements(began, paused);
         // Qdrant abandons a snapshot recovery when its node stops or one of its Raft proposals times out.
@@ -132,14 +161,24 @@ impl Run<'_> {
         {
             self.snapshots.promise(&upload);
         }
+        let mut causes = Causes::default();
+        if !qdrants.is_subset(&qdrant_processes(world)) {
+            for (target, history) in lock(&clients.points).iter() {
+                let ids = history.unacknowledged(began).copied();
+                causes.add(Cause::InterruptedWrite, &target.collection, ids);
+            }
+        }
+        causes.add(Cause::Damage, DAMAGED, repair.damaged.clone());
         let (mut findings, of_restore) = join(
-            checks.run(clients, &self.writers),
+            checks.run(clients, &self.writers, causes),
             self.restores.check(clients),
         )
         .await;
+        findings.failures.extend(repair.failure);
+        outcomes.add(repair.damaged.count(), &findings);
         findings.failures.extend(of_restore);
         world.repairing.try_one(&name, |tried| {
-            tried.add(acknowledged, repair_s, gap, &findings.difference)
+            tried.add(acknowledged, repair.seconds, gap, &findings.difference)
         });
         world.step(format!(
             "fault {number}: {acknowledged} writes acknowledged in {:.1} s, checked in {:.1} s",
@@ -149,21 +188,30 @@ impl Run<'_> {
         Ok(findings.failures)
     }
 
-    /// Injects the faults, and returns the seconds from their end until the cluster was repaired.
+    /// Injects the faults, and waits until the cluster is repaired and any damage is handled.
     async fn cause_and_repair(
         &self,
         faults: &[Fault],
         name: &str,
         pause: &CancellationToken,
-    ) -> Result<f64, Failure> {
+    ) -> Result<Repair, Failure> {
         let (world, _pauses_clients) = (self.world, pause.clone().drop_guard());
         // Let the clients start, so that the fault hits requests in flight.
         tokio::time::sleep(Duration::from_millis(300 + world.draw(500) as u64)).await;
-        let returned = faults::cause(world, faults, &self.touched).await?;
+        let caused = faults::cause(self.clients, faults, &self.touched).await?;
         let (ended, begun) = (world.timeline.now(), world.rolls(name)?);
-        self.writers.through_returned(&returned).await;
+        self.writers.through_returned(&caused.returned).await;
         world.rolled(begun, world.size()).await?;
-        Ok(world.timeline.now() - ended)
+        let seconds = world.timeline.now() - ended;
+        let (failure, damaged) = match caused.damage {
+            Some(damage) => (damage.until_handled(self.clients).await.err(), damage.ids),
+            None => (None, 0..0),
+        };
+        Ok(Repair {
+            seconds,
+            damaged,
+            failure,
+        })
     }
 
     /// The number of acknowledged writes in a period, and the longest gap between them.

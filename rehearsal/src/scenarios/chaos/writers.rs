@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::future::{join, join_all, join3};
+use futures::future::{join, join_all, join4};
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
 use super::client::nodes;
-use super::clients::{Clients, POINTS, PointWrite, pace, permanent};
+use super::clients::{Clients, DAMAGED, POINTS, PointWrite, pace, permanent};
 use super::history::Op;
 use crate::ecs::task::Task;
 use crate::timing;
@@ -45,6 +45,9 @@ const OPS: [Op; 6] = [
 const TIMEOUTS_MS: [u64; 4] = [40, 250, 1000, 3000];
 /// How long clients write directly to a node after it comes back from a freeze or partition.
 const RETURNED: Duration = Duration::from_millis(1500);
+/// The points of [`DAMAGED`] that a client keeps overwriting. They are never damaged.
+pub(super) const BUSY: Range<u64> = 0..20;
+const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Writers<'c> {
     clients: &'c Clients<'c>,
@@ -73,7 +76,18 @@ impl<'c> Writers<'c> {
     /// Writes until `pause` is cancelled, and then waits for the requests in flight.
     pub(super) async fn run(&self, pause: &CancellationToken) {
         let contenders = (0..CONTENDERS).map(|_| self.contend(pause));
-        join3(self.expire(), join_all(contenders), self.batches(pause)).await;
+        let (batches, busy) = (self.batches(pause), self.keep_busy(pause));
+        join4(self.expire(), join_all(contenders), batches, busy).await;
+    }
+
+    /// Writes to the damaged shard during every fault, so that it is compared and repaired under writes, and with the
+    /// clocks that failovers leave behind.
+    async fn keep_busy(&self, pause: &CancellationToken) {
+        while pace(pause, BUSY_INTERVAL).await {
+            let id = rand::random_range(BUSY);
+            let write = PointWrite::new(&DAMAGED.into(), id..id + 1, Op::Upsert);
+            self.clients.write(&nodes(self.clients.world), &write).await;
+        }
     }
 
     /// Writes new points through nodes that have just come back from a freeze or partition with a stale view of the
