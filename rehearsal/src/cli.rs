@@ -61,14 +61,14 @@ pub(crate) struct Args {
     /// Number of faults that `chaos` injects
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub faults: u16,
-    /// Restrict `chaos` to faults whose name contains this text: `Deploy`, `Frozen`, `Leader`
+    /// Restrict `chaos` to faults whose name contains this text: `Damage`, `Deploy`, `Frozen`, `Leader`
     #[arg(long = "fault", value_name = "TEXT")]
     pub fault_filter: Option<String>,
     /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`; the length of a window
-    /// at rest in `bench-idle` and `bench-rollout`
+    /// at rest in `bench-idle` and `bench-rollout`, and of each window in `bench-verification`
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
-    /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout`
+    /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout` and `bench-verification`
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: Option<u32>,
     /// Qdrant binary, or `standin` [default: $QDRANT_BIN, else standin]
@@ -95,9 +95,9 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-verification`, `bench-rollout` and `bench-large`
-    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
-    pub points: u64,
+    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub points: Option<u64>,
     /// Vector dimensions of those points
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
@@ -195,8 +195,12 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         plan.qdrant.label, args.tasks, args.zones, args.seed
     );
     let (tasks, runs, json) = (args.tasks.into(), args.runs.into(), args.json.as_deref());
+    let points = args.points.unwrap_or(match args.scenario.as_str() {
+        "bench-verification" => bench::verification::POINTS,
+        _ => 200_000,
+    });
     let amount = bench::backup::Amount {
-        points: args.points,
+        points,
         dimensions: args.dim.into(),
     };
     match args.scenario.as_str() {
@@ -207,26 +211,19 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         "bench-failover" => return bench::failover::main(&plan, runs).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-verification" => return bench::verification::main(&plan, runs, amount).await,
-        "bench-large" => return bench::backup::large::main(&plan, tasks, runs, args.points).await,
+        "bench-large" => return bench::backup::large::main(&plan, tasks, runs, points).await,
         "bench-small" => {
             return bench::backup::small::main(&plan, tasks, runs, plan.times.unwrap_or(100)).await;
         }
         "bench-slow-store" => {
-            return bench::backup::slow_store::main(&plan, runs, args.points, args.dim.into())
-                .await;
+            return bench::backup::slow_store::main(&plan, runs, points, args.dim.into()).await;
         }
         name if name.starts_with("bench-many") => {
             let case = name.trim_start_matches("bench-many");
             return bench::many::main(&plan, case, tasks, runs).await;
         }
         "bench-idle" => return bench::idle::main(&plan, tasks, runs).await,
-        "bench-rollout" => {
-            let amount = bench::backup::Amount {
-                points: args.points,
-                dimensions: args.dim.into(),
-            };
-            return bench::rollout::main(&plan, tasks, runs, amount).await;
-        }
+        "bench-rollout" => return bench::rollout::main(&plan, tasks, runs, amount).await,
         "bench-backup" => return bench::backup::main(&plan, tasks, runs, amount, json).await,
         "bench-restore" => return bench::backup::restore::main(&plan, tasks, runs, amount).await,
         _ => {}
