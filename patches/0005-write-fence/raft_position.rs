@@ -23,6 +23,9 @@ pub const NUMBER_HEADER: &str = "x-request-number";
 /// The header with the [`Order`] of an ordered write.
 pub const ORDER_HEADER: &str = "x-write-order";
 
+/// The header with the [`Dispatch`] of a forwarded write. Earlier releases reject further numbers in [`ORDER_HEADER`].
+pub const DISPATCH_HEADER: &str = "x-write-dispatch";
+
 /// The read-only methods of `PointsInternal`. Unknown methods count as writes.
 const READS: [&str; 7] = [
     "CoreSearchBatch",
@@ -69,6 +72,26 @@ pub struct Ticket {
     pub oldest_open: u64,
 }
 
+/// Describes one attempt to forward a write to its first replica (patch `ordered-writes`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dispatch {
+    /// When the sender last saw that its client was waiting, in milliseconds since 1970. Zero if it does not say.
+    pub sent_at: u64,
+    /// The Raft index at which the sender turned from another first replica to this one. Zero if it has not.
+    pub rerouted_at: u64,
+}
+
+impl Dispatch {
+    /// Parses the value of [`DISPATCH_HEADER`].
+    pub fn read(header: &str) -> Option<Self> {
+        let (sent_at, rerouted_at) = header.split_once('-')?;
+        Some(Self {
+            sent_at: sent_at.parse().ok()?,
+            rerouted_at: rerouted_at.parse().ok()?,
+        })
+    }
+}
+
 /// The role of a request in an ordered write (patch `ordered-writes`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
@@ -110,6 +133,7 @@ pub struct Sender {
     pub applied: Option<u64>,
     pub number: Option<Number>,
     pub order: Option<Order>,
+    pub dispatch: Option<Dispatch>,
 }
 
 impl Sender {
@@ -127,6 +151,7 @@ impl Sender {
             applied,
             number,
             order: None,
+            dispatch: None,
         }
     }
 }
@@ -135,6 +160,7 @@ tokio::task_local! {
     static SENDER: Sender;
     static FORWARD: ();
     static ORDER: Order;
+    static DISPATCH: Dispatch;
 }
 
 /// A random number that identifies this process.
@@ -202,6 +228,10 @@ pub fn sign(request: &mut Request<()>) {
             let order = order.header().parse().expect("digits are ASCII");
             request.metadata_mut().insert(ORDER_HEADER, order);
         }
+        if let Ok(dispatch) = DISPATCH.try_with(|it| format!("{}-{}", it.sent_at, it.rerouted_at)) {
+            let dispatch = dispatch.parse().expect("digits are ASCII");
+            request.metadata_mut().insert(DISPATCH_HEADER, dispatch);
+        }
     }
 }
 
@@ -213,6 +243,11 @@ pub fn forward<F: Future>(request: F) -> TaskLocalFuture<(), F> {
 /// Runs `write` in a scope in which its outgoing requests carry `order` in a header.
 pub fn with_order<F: Future>(order: Order, write: F) -> TaskLocalFuture<Order, F> {
     ORDER.scope(order, write)
+}
+
+/// Runs `forward` in a scope in which its outgoing requests carry `dispatch` in a header.
+pub fn with_dispatch<F: Future>(dispatch: Dispatch, forward: F) -> TaskLocalFuture<Dispatch, F> {
+    DISPATCH.scope(dispatch, forward)
 }
 
 /// Returns the value that the enclosing [`with_order`] has set, if any.

@@ -2,7 +2,7 @@
 
 use std::task::{Context, Poll};
 
-use api::grpc::raft_position::{HEADER, NUMBER_HEADER, ORDER_HEADER, Order, Sender, answer};
+use api::grpc::raft_position::{DISPATCH_HEADER, Dispatch, HEADER, NUMBER_HEADER, ORDER_HEADER, Order, Sender, answer};
 use tokio::task::futures::TaskLocalFuture;
 use tower::Service;
 use tower_layer::Layer;
@@ -38,6 +38,7 @@ where
         let header = |name| request.headers().get(name)?.to_str().ok();
         let sender = Sender {
             order: header(ORDER_HEADER).and_then(Order::read),
+            dispatch: header(DISPATCH_HEADER).and_then(Dispatch::read),
             ..Sender::read(header(HEADER), header(NUMBER_HEADER))
         };
         answer(sender, self.0.call(request))

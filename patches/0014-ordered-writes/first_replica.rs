@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::grpc::raft_position::{self, Order, Term};
 use segment::types::PointIdType;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::ShardReplicaSet;
 use super::answers::is_again;
@@ -158,8 +158,8 @@ impl ShardReplicaSet {
         Ok(())
     }
 
-    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the last Raft index
-    /// that the forwarding node had applied.
+    /// Applies a write on all replicas, after the earlier writes to its points. `routed_at` is the last Raft index that
+    /// the node that received the write had applied.
     ///
     /// # Errors
     /// A retryable error (see [`verdicts::refused_until`]) if this is no longer the shard's first replica. Any other
@@ -168,9 +168,9 @@ impl ShardReplicaSet {
         &self,
         order: &ShardOrder,
         write: &Write,
-        forwarded_at: Option<u64>,
+        routed_at: u64,
     ) -> CollectionResult<UpdateResult> {
-        let result = self.lock_and_replicate(order, write, forwarded_at).await;
+        let result = self.lock_and_replicate(order, write, routed_at).await;
         result.map_err(|error| match may_be_unanswered(&error) {
             true => verdicts::incomplete(&self.collection_id, self.shard_id, &error),
             false => error,
@@ -181,13 +181,14 @@ impl ShardReplicaSet {
         &self,
         order: &ShardOrder,
         write: &Write,
-        forwarded_at: Option<u64>,
+        routed_at: u64,
     ) -> CollectionResult<UpdateResult> {
         let (collection, shard) = (&self.collection_id, self.shard_id);
-        let mut locked = order.locks.lock(touched(&write.operation)).await;
+        let lock = || write.client.unless_ended(order.locks.lock(touched(&write.operation)));
+        let mut locked = lock().await?;
         // While replicas are unreachable, new writes wait here, so that a write that times out has reached no replica.
         let mut settled = order.unsettled.subscribe();
-        let settled = timeout_at(write.deadline(), settled.wait_for(|count| *count == 0));
+        let settled = write.client.unless_ended(async { settled.wait_for(|count| *count == 0).await.is_ok() });
         if settled.await.is_err() {
             return Err(CollectionError::service_error("Earlier writes are still waiting for replicas"));
         }
@@ -195,14 +196,20 @@ impl ShardReplicaSet {
         let give_up_at = Instant::now() + RETRY_FOR;
         let (mut unsettled, mut local_failure, mut retries) = (None, None, 0);
         let (mut was_sent, mut late_answers) = (false, 0);
+        // Once a replica may have logged the write, it is completed even without a client. Its locks and the check of
+        // `routed_at` keep it from overtaking later writes.
+        let mut is_placed = false;
         loop {
             self.decided().await?;
             let term = self.own_term(order).await?;
-            // If the first replica has changed since this write was forwarded, another node may already have completed
-            // the write.
+            // If the first replica has changed since this write was routed, another node may already have completed the
+            // write, or its retry by the client.
             let last_change = holders::complete_since(collection, shard).max(order.terms.foreign_entry());
-            if forwarded_at.is_some_and(|applied| applied < last_change) {
+            if routed_at < last_change {
                 return Err(verdicts::refusal(last_change, collection, shard));
+            }
+            if !is_placed {
+                write.client.check().await?;
             }
             let attempt = Attempt {
                 is_retry: was_sent,
@@ -224,13 +231,14 @@ impl ShardReplicaSet {
                 return result;
             };
             was_sent |= sent;
+            is_placed = (is_placed || sent) && !disputed;
             if disputed {
                 // Release the point locks while waiting, because the interrupted write that made the replicas disagree
                 // needs them for its retry.
                 drop((locked, unsettled.take()));
                 sleep(backoff(retries)).await;
                 retries += 1;
-                locked = order.locks.lock(touched(&write.operation)).await;
+                locked = lock().await?;
                 continue;
             } else if let Some(rejection) = rejection {
                 return Err(rejection);
@@ -241,16 +249,25 @@ impl ShardReplicaSet {
                 local_failure = Some(error);
                 continue;
             }
-            // Always allow two retries: the deadline may have passed while this process was frozen.
-            let timed_out = Instant::now() >= give_up_at && retries > 1;
-            if timed_out || !(superseded || unanswered && error.is_transient()) {
+            if !(superseded || unanswered && error.is_transient()) {
                 return Err(error);
             }
             if sent {
                 unsettled.get_or_insert_with(|| Unsettled::new(&order.unsettled));
             }
-            sleep(backoff(retries)).await;
-            retries += 1;
+            // Every attempt is logged again, under a new clock tick, by the replicas that it reaches. So wait until one
+            // can succeed.
+            loop {
+                // Always allow two retries: the deadline may have passed while this process was frozen.
+                if Instant::now() >= give_up_at && retries > 1 {
+                    return Err(error);
+                }
+                sleep(backoff(retries)).await;
+                retries += 1;
+                if superseded || self.first_replica() != Some(self.this_peer_id()) || self.can_replicate().await {
+                    break;
+                }
+            }
         }
     }
 
@@ -283,15 +300,12 @@ impl ShardReplicaSet {
                 return Err(verdicts::refusal(entry, collection, shard));
             }
             let begun = order.terms.begin(entry);
-            return begun.map_err(|later| verdicts::refusal(later.entry, collection, shard));
+            return begun.map_err(|wanted| verdicts::refusal(wanted, collection, shard));
         }
     }
 
     async fn update_all(&self, write: &Write) -> CollectionResult<UpdateResult> {
-        // Timeouts are sent as whole seconds, so round up.
-        let left = write.deadline().saturating_duration_since(Instant::now());
-        let timeout = write.timeout.map(|_| Duration::from_secs_f64(left.as_secs_f64().ceil().max(1.0)));
-        let hardware = write.hardware.clone();
+        let (timeout, hardware) = (write.time_left(), write.hardware.clone());
         self.update_unordered(write.operation.clone(), write.wait, timeout, write.only_existing, hardware)
             .await
     }

@@ -12,6 +12,7 @@ use crate::operations::point_ops::WriteOrdering;
 use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
 use crate::shards::shard::ShardId;
 use crate::shards::shard_trait::WaitUntil;
+use crate::write_order::client::{self, Client};
 
 impl Collection {
     /// Like `update_from_peer`, but does not reject an ordered write because of this node's quota, which applies only
@@ -40,6 +41,8 @@ impl Collection {
             let update = replicas.update_with_consistency(operation.operation, wait, timeout, ordering, false, hardware);
             replicas.until_deleted(Box::pin(update)).await
         };
-        self.update_runtime.spawn(raft_position::answer(raft_position::sender(), update)).await?
+        let update = raft_position::answer(raft_position::sender(), Box::pin(update));
+        let forwarder = Client::new(timeout);
+        forwarder.serve(async { self.update_runtime.spawn(client::inherit(update)).await }).await?
     }
 }

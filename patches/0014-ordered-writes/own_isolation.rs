@@ -21,11 +21,16 @@ const CHECK: Duration = Duration::from_secs(1);
 const LAST_CHECK: Duration = Duration::from_millis(200);
 
 impl ShardReplicaSet {
+    /// Returns a handle for requests to a peer, which need not hold a replica.
+    pub(super) fn remote_on(&self, peer: PeerId) -> RemoteShard {
+        RemoteShard::new(self.shard_id, self.collection_id.clone(), peer, self.channel_service.clone())
+    }
+
     async fn answers(&self, peer: PeerId, within: Duration) -> bool {
         if peer == self.this_peer_id() {
             return true;
         }
-        let remote = RemoteShard::new(self.shard_id, self.collection_id.clone(), peer, self.channel_service.clone());
+        let remote = self.remote_on(peer);
         matches!(timeout(within, remote.health_check()).await, Ok(Ok(())))
     }
 
@@ -40,6 +45,17 @@ impl ShardReplicaSet {
         let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
         let majority = peers.len() / 2 + 1;
         !self.reaches(peers, majority).await
+    }
+
+    /// Whether a write can succeed now: all replicas are reachable, or enough of them and a majority of the peers, which
+    /// can deactivate the rest.
+    pub(super) async fn can_replicate(&self) -> bool {
+        let replicas = self.peers().into_iter().filter(|(_, state)| state.is_updatable());
+        let replicas: Vec<PeerId> = replicas.map(|(peer, _)| peer).collect();
+        let factor = self.collection_config.read().await.params.write_consistency_factor;
+        let all = replicas.len();
+        let needed = if self.is_cut_off().await { all } else { all.min(factor.get() as usize) };
+        self.reaches(replicas, needed).await
     }
 
     /// Whether one of these failed peers is reachable now, as when this node has just returned from a partition.

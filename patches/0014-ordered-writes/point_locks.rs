@@ -4,9 +4,11 @@
 //! filter can touch any point and runs alone.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use segment::types::PointIdType;
+use smallvec::SmallVec;
 use tokio::sync::{Mutex, OwnedMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// A mutex that one write holds for as long as it is waiting or running. Later writes wait on it.
@@ -16,8 +18,8 @@ type Running = Arc<Mutex<()>>;
 #[derive(Default)]
 pub struct PointLocks {
     shard: RwLock<()>,
-    /// For each point, the mutex of the most recent write to it.
-    last: parking_lot::Mutex<HashMap<PointIdType, Running>>,
+    /// For each point, the writes that are running or waiting, in the order of arrival.
+    queues: parking_lot::Mutex<HashMap<PointIdType, SmallVec<[Running; 1]>>>,
 }
 
 /// Guard that blocks conflicting writes until it is dropped.
@@ -38,7 +40,7 @@ impl PointLocks {
     ///
     /// # Cancel safety
     ///
-    /// Not cancel safe: later writes wait only for this one, so canceling it would let them overtake earlier writes.
+    /// This method is cancel safe: a write waits for each earlier one, not only for the last.
     pub async fn lock(&self, ids: Option<Vec<PointIdType>>) -> Locked<'_> {
         let Some(ids) = ids else {
             return Locked::Shard {
@@ -48,11 +50,18 @@ impl PointLocks {
         let shard = self.shard.read().await;
         let own = Running::default();
         let running = Arc::clone(&own).lock_owned().await;
-        let mut earlier: Vec<Running> = {
-            let mut last = self.last.lock();
-            let replaced = ids.iter().filter_map(|id| last.insert(*id, Arc::clone(&own)));
-            replaced.filter(|write| !Arc::ptr_eq(write, &own)).collect()
-        };
+        let mut earlier: Vec<Running> = Vec::new();
+        {
+            let mut queues = self.queues.lock();
+            for id in &ids {
+                let queue = queues.entry(*id).or_default();
+                // A write can name a point twice.
+                if !queue.last().is_some_and(|last| Arc::ptr_eq(last, &own)) {
+                    earlier.extend(queue.iter().cloned());
+                    queue.push(Arc::clone(&own));
+                }
+            }
+        }
         earlier.dedup_by(|a, b| Arc::ptr_eq(a, b));
         let points = Points {
             locks: self,
@@ -70,15 +79,18 @@ impl PointLocks {
 impl Drop for Points<'_> {
     fn drop(&mut self) {
         let own = OwnedMutexGuard::mutex(&self.running);
-        let mut last = self.locks.last.lock();
+        let mut queues = self.locks.queues.lock();
         for id in &self.ids {
-            if last.get(id).is_some_and(|write| Arc::ptr_eq(write, own)) {
-                last.remove(id);
+            if let Entry::Occupied(mut queue) = queues.entry(*id) {
+                queue.get_mut().retain(|write| !Arc::ptr_eq(write, own));
+                if queue.get().is_empty() {
+                    queue.remove();
+                }
             }
         }
-        if last.is_empty() {
+        if queues.is_empty() {
             // Release the memory that a large batch may have allocated.
-            last.shrink_to(1024);
+            queues.shrink_to(1024);
         }
     }
 }
@@ -105,7 +117,20 @@ mod tests {
         drop(first);
         drop(second.await);
         drop(third.await);
-        assert!(locks.last.lock().is_empty());
+        assert!(locks.queues.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_canceled_write_lets_none_overtake() {
+        let locks = PointLocks::default();
+        let first = locks.lock(ids(&[1])).await;
+        let mut canceled = Box::pin(locks.lock(ids(&[1])));
+        let mut queued = Box::pin(locks.lock(ids(&[1])));
+        assert!(canceled.as_mut().now_or_never().is_none() && queued.as_mut().now_or_never().is_none());
+        drop(canceled);
+        assert!(queued.now_or_never().is_none() && locks.lock(ids(&[1])).now_or_never().is_none());
+        drop(first);
+        assert!(locks.queues.lock().is_empty());
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@
 //! Point locks order the writes within a term. A request that outlives its lock, because the first replica has changed
 //! or has stopped waiting for it, belongs to an earlier term.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use api::grpc::raft_position::Term;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -24,7 +24,7 @@ struct Latest {
     own: bool,
     /// When this process started the term; `None` if another process did.
     began: Option<Instant>,
-    /// The Raft index of the latest term that another process started.
+    /// The Raft index before which another process may have ordered writes.
     foreign_entry: u64,
 }
 
@@ -43,26 +43,34 @@ impl Terms {
         self.latest.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    /// Returns the Raft index of the latest term in which another process has written to this replica.
+    /// Returns the Raft index before which another process may have ordered writes.
     pub fn foreign_entry(&self) -> u64 {
         self.latest.lock().foreign_entry
+    }
+
+    /// Records that a sender has turned from another first replica to this one at Raft index `entry`. Its request to
+    /// the other one may still arrive, and only a term from `entry` on is sure to supersede the term that it gets there.
+    pub fn take_over(&self, entry: u64) {
+        let mut latest = self.latest.lock();
+        latest.foreign_entry = latest.foreign_entry.max(entry);
+        latest.own &= latest.term.entry >= entry;
     }
 
     /// Returns this process's term, starting one if necessary. The process must hold the first replica at Raft index
     /// `entry`.
     ///
     /// # Errors
-    /// Returns the later term if this node has already seen one.
-    pub fn begin(&self, entry: u64) -> Result<Term, Term> {
+    /// Returns the Raft index that this node has to apply first, if it has heard of a later one.
+    pub fn begin(&self, entry: u64) -> Result<Term, u64> {
         let mut latest = self.latest.lock();
-        if entry < latest.term.entry {
-            return Err(latest.term);
+        let wanted = latest.term.entry.max(latest.foreign_entry);
+        if entry < wanted {
+            return Err(wanted);
         }
         if !latest.own {
             // Derive `round` from the clock, so that after a restart it still exceeds the values that replicas have
             // seen.
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let round = (now.as_millis() as u64).max(latest.term.round + 1);
+            let round = super::unix_millis().max(latest.term.round + 1);
             (latest.term, latest.own, latest.began) = (Term { entry, round }, true, Some(Instant::now()));
         }
         Ok(latest.term)
@@ -92,7 +100,7 @@ impl Terms {
                     term,
                     own: false,
                     began: None,
-                    foreign_entry: term.entry,
+                    foreign_entry: latest.foreign_entry.max(term.entry),
                 };
             }
         }
@@ -139,7 +147,18 @@ mod tests {
         terms.end(first);
         assert_eq!(terms.own(), Some(second));
         drop(terms.enter(term(7)).await.unwrap());
-        assert_eq!((terms.own(), terms.begin(6)), (None, Err(term(7))));
+        assert_eq!((terms.own(), terms.begin(6)), (None, Err(7)));
         assert_eq!(terms.foreign_entry(), 7);
+    }
+
+    #[test]
+    fn a_rerouted_write_ends_only_an_earlier_term() {
+        let terms = Terms::default();
+        let own = terms.begin(5).unwrap();
+        terms.take_over(5);
+        assert_eq!(terms.own(), Some(own));
+        terms.take_over(7);
+        assert_eq!((terms.own(), terms.begin(6), terms.foreign_entry()), (None, Err(7), 7));
+        assert_eq!(terms.begin(7).unwrap().entry, 7);
     }
 }

@@ -1,7 +1,13 @@
 //! The in-memory state with which each node orders the writes of a shard, and the checks on its local replica.
 
+#[path = "write_order_client.rs"]
+pub mod client;
+#[path = "write_order_freezes.rs"]
+pub mod freezes;
 #[path = "write_order_point_locks.rs"]
 pub mod point_locks;
+#[path = "write_order_spread.rs"]
+pub mod spread;
 #[path = "write_order_terms.rs"]
 pub mod terms;
 #[path = "write_order_tickets.rs"]
@@ -9,15 +15,16 @@ pub mod tickets;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::grpc::raft_position::{self, Order, Term};
 use parking_lot::RwLock;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
 use crate::operations::types::CollectionResult;
 use crate::shards::CollectionId;
-use crate::shards::shard::ShardId;
+use crate::shards::shard::{PeerId, ShardId};
 use crate::{holders, verdicts};
 
 /// How long a write waits for writes from an earlier term to finish. After this timeout, the sender has to retry.
@@ -31,6 +38,8 @@ pub struct ShardOrder {
     pub forwarded: tickets::ForwardedWrites,
     /// The number of writes that may have reached only some of the replicas and are being retried.
     pub unsettled: watch::Sender<usize>,
+    /// For each replica, the latest time at which it had no deferred points. Locked by the write that is asking them.
+    pub visible: Mutex<HashMap<PeerId, Instant>>,
 }
 
 type Shards = HashMap<CollectionId, HashMap<ShardId, Arc<ShardOrder>>>;
@@ -48,6 +57,11 @@ pub fn of(collection: &str, shard: ShardId) -> Arc<ShardOrder> {
 /// Drops the state of a deleted collection.
 pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
+}
+
+/// The wall clock, in milliseconds since 1970.
+pub fn unix_millis() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 /// Returns the term of the current write, or `None` if no first replica (local or on the sending node) has ordered it.
