@@ -172,18 +172,23 @@ fn older_versions_lose_writes() {
 const TIMEOUTS: ordering::Ordering = ordering::Ordering {
     left_out: None,
     timeouts: 2,
-    failover: false,
+    change: None,
 };
 
 const FAILOVER: ordering::Ordering = ordering::Ordering {
     left_out: None,
     timeouts: 0,
-    failover: true,
+    change: Some(ordering::Change::Failover),
+};
+
+const SWITCH: ordering::Ordering = ordering::Ordering {
+    change: Some(ordering::Change::Switch),
+    ..FAILOVER
 };
 
 #[test]
 fn ordered_writes_leave_all_replicas_equal() {
-    for setting in [TIMEOUTS, FAILOVER] {
+    for setting in [TIMEOUTS, FAILOVER, SWITCH] {
         match ordering::search(setting) {
             Ok(worlds) => println!("{setting:?}: {worlds} states"),
             Err(found) => panic!("{setting:?}: {found}"),
@@ -201,6 +206,7 @@ fn every_rule_of_ordered_writes_is_needed() {
         (Rule::Terms, FAILOVER),
         (Rule::TicketPerFirstReplica, FAILOVER),
         (Rule::ForwardsAreFenced, FAILOVER),
+        (Rule::RerouteEndsTheTerm, SWITCH),
     ] {
         let left_out = Some(rule);
         let found = ordering::search(ordering::Ordering {

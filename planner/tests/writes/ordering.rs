@@ -1,10 +1,11 @@
 //! A model of the patch `ordered-writes`: two writes to one point on three replicas. The *first replica*, which orders
-//! the shard's writes, is marked Dead and rebuilt, and requests arrive late or twice.
+//! the shard's writes, changes and changes back, and requests arrive late or twice.
 //!
 //! The node that received a write from the client retries until it is acknowledged. The other files of this model
 //! check that a transfer loses no write, so a rebuild is a single step here.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use anyhow::{anyhow, bail};
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -20,9 +21,19 @@ const NODES: usize = 3;
 /// The replica that orders writes initially, and the one that takes over from it.
 const FIRST: usize = 2;
 const NEXT: usize = 1;
-/// The Raft log: `FIRST` is marked Dead, then becomes Active again.
-const DEAD: u8 = 1;
+/// The Raft log: `NEXT` becomes the first replica, then `FIRST` again.
+const AWAY: u8 = 1;
 const BACK: u8 = 2;
+
+/// Why the first replica changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// It is marked Dead and rebuilt.
+    Failover,
+    /// The nodes choose another one, because the last peer of an earlier release leaves or one joins. All replicas stay
+    /// Active, so no write fence moves.
+    Switch,
+}
 
 /// The rules of the patch, each of which can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +48,10 @@ pub enum Rule {
     Tickets,
     /// A write gets a new ticket when it is sent to a different ordering replica.
     TicketPerFirstReplica,
-    /// The ordering replica rejects a request that was forwarded before it was rebuilt.
+    /// The ordering replica rejects a request that was forwarded before it was rebuilt or another one ordered writes.
     ForwardsAreFenced,
+    /// A write that was first sent to another ordering replica is ordered in a term from after that change.
+    RerouteEndsTheTerm,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,14 +59,21 @@ pub struct Ordering {
     pub left_out: Option<Rule>,
     /// The number of times that the ordering replica may time out while waiting for responses.
     pub timeouts: u8,
-    /// The ordering replica is marked Dead and rebuilt.
-    pub failover: bool,
+    pub change: Option<Change>,
 }
 
 /// A Raft log index, and a counter within that index.
 type Term = (u8, u8);
 /// A write's idempotency key: the write, and the Raft index that its sender had applied when it chose the key.
 type Ticket = (usize, u8);
+
+/// A write's request to the ordering replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Forward {
+    write: usize,
+    applied: u8,
+    rerouted: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
@@ -69,6 +89,8 @@ struct Node {
     value: Option<usize>,
     term: Term,
     owns_term: bool,
+    /// The Raft index before which another node may have ordered writes.
+    foreign_entry: u8,
     running: [Option<Attempt>; 2],
     completed: BTreeSet<Ticket>,
 }
@@ -82,8 +104,8 @@ pub struct World {
     acknowledged: [bool; 2],
     /// The second write started after the first was acknowledged.
     sequential: bool,
-    /// Forwarded requests as (write, applied index). They are never removed, because each can arrive repeatedly.
-    forwards: BTreeSet<(usize, u8)>,
+    /// Never removed, because each can arrive repeatedly.
+    forwards: BTreeSet<Forward>,
     /// Replication requests as (sender, receiver, write, term), sorted, with one entry per attempt.
     in_flight: Vec<(usize, usize, usize, Term)>,
     timeouts: u8,
@@ -94,7 +116,7 @@ pub enum Step {
     Commit,
     Apply(usize),
     Forward { write: usize, applied: u8 },
-    Begin { write: usize, applied: u8 },
+    Begin(Forward),
     Replicate((usize, usize, usize, Term)),
     Complete { node: usize, write: usize },
     Fail { node: usize, write: usize },
@@ -102,18 +124,35 @@ pub enum Step {
 }
 
 fn first(applied: u8) -> usize {
-    if applied == DEAD { NEXT } else { FIRST }
-}
-
-fn active(applied: u8) -> impl Iterator<Item = usize> {
-    0..=first(applied)
-}
-
-fn fence(applied: u8) -> u8 {
-    if applied == BACK { BACK } else { 0 }
+    if applied == AWAY { NEXT } else { FIRST }
 }
 
 impl Ordering {
+    fn rebuilds(&self) -> bool {
+        self.change == Some(Change::Failover)
+    }
+
+    fn active(&self, applied: u8) -> RangeInclusive<usize> {
+        0..=if self.rebuilds() {
+            first(applied)
+        } else {
+            FIRST
+        }
+    }
+
+    fn fence(&self, applied: u8) -> u8 {
+        if self.rebuilds() && applied == BACK {
+            BACK
+        } else {
+            0
+        }
+    }
+
+    fn values(&self, world: &World) -> BTreeSet<Option<usize>> {
+        let active = self.active(world.committed);
+        active.map(|node| world.nodes[node].value).collect()
+    }
+
     fn keeps(&self, rule: Rule) -> bool {
         self.left_out != Some(rule)
     }
@@ -125,7 +164,7 @@ impl Ordering {
 
     fn take(&self, world: &mut World, step: Step) -> Option<()> {
         match step {
-            Step::Commit => self.failover.then(|| world.commit())?,
+            Step::Commit => world.commit(self.change?),
             Step::Apply(node) => {
                 let node = &mut world.nodes[node];
                 (node.applied < world.committed).then(|| node.applied += 1)
@@ -136,11 +175,15 @@ impl Ordering {
                 if write == 1 && world.sent_at[1].is_none() {
                     world.sequential = world.acknowledged[0];
                 }
-                world.sent_at[write] = Some(applied);
-                world.forwards.insert((write, applied));
+                let rerouted = world.sent_at[write].replace(applied).is_some();
+                world.forwards.insert(Forward {
+                    write,
+                    applied,
+                    rerouted,
+                });
                 Some(())
             }
-            Step::Begin { write, applied } => self.begin(world, write, applied),
+            Step::Begin(forward) => self.begin(world, forward),
             Step::Replicate(request) => {
                 self.replicate(world, request);
                 Some(())
@@ -148,15 +191,17 @@ impl Ordering {
             Step::Complete { node, write } => {
                 let node = &mut world.nodes[node];
                 let attempt = node.running[write].take()?;
-                let all = active(node.applied).all(|other| attempt.confirmed.has(other));
-                (all && attempt.term.0 >= fence(node.applied)).then_some(())?;
+                let all = self
+                    .active(node.applied)
+                    .all(|other| attempt.confirmed.has(other));
+                (all && attempt.term.0 >= self.fence(node.applied)).then_some(())?;
                 node.completed.insert(attempt.ticket);
                 Some(())
             }
             Step::Fail { node, write } => {
                 let node = &mut world.nodes[node];
                 let attempt = node.running[write].take()?;
-                if !attempt.refused && attempt.term.0 >= fence(node.applied) {
+                if !attempt.refused && attempt.term.0 >= self.fence(node.applied) {
                     (world.timeouts < self.timeouts).then_some(())?;
                     world.timeouts += 1;
                 }
@@ -173,18 +218,25 @@ impl Ordering {
         }
     }
 
-    fn begin(&self, world: &mut World, write: usize, applied: u8) -> Option<()> {
+    fn begin(&self, world: &mut World, forward: Forward) -> Option<()> {
+        let Forward { write, applied, .. } = forward;
         let (at, ticket) = (first(applied), self.ticket(write, applied));
         let node = &mut world.nodes[at];
+        if forward.rerouted && self.keeps(Rule::RerouteEndsTheTerm) {
+            (node.applied >= applied).then_some(())?;
+            node.foreign_entry = node.foreign_entry.max(applied);
+            node.owns_term &= node.term.0 >= applied;
+        }
         let locked = self.keeps(Rule::PointLocks) && node.running[1 - write].is_some();
         let repeated = self.keeps(Rule::Tickets) && node.completed.contains(&ticket);
-        let fenced = self.keeps(Rule::ForwardsAreFenced) && applied < fence(node.applied);
+        let last_change = self.fence(node.applied).max(node.foreign_entry);
+        let fenced = self.keeps(Rule::ForwardsAreFenced) && applied < last_change;
         let superseded = self.keeps(Rule::Terms) && node.term.0 > node.applied;
         let busy = node.running[write].is_some();
         if first(node.applied) != at || locked || repeated || fenced || superseded || busy {
             return None;
         }
-        if !node.owns_term || node.term.0 < fence(node.applied) {
+        if !node.owns_term || node.term.0 < self.fence(node.applied) {
             // The term counter only has to increase; its upper bound keeps the search finite.
             let round = if node.term.0 == node.applied {
                 node.term.1 + 1
@@ -201,7 +253,7 @@ impl Ordering {
             confirmed: Few::of([at]),
             refused: false,
         });
-        let others = active(node.applied).filter(|other| *other != at);
+        let others = self.active(node.applied).filter(|other| *other != at);
         (world.in_flight).extend(others.map(|other| (at, other, write, node.term)));
         world.in_flight.sort_unstable();
         Some(())
@@ -222,9 +274,11 @@ impl Ordering {
         }
         let node = &mut world.nodes[to];
         let superseded = self.keeps(Rule::Terms) && term < node.term;
-        let taken = !superseded && term.0 >= fence(node.applied) && to <= first(node.applied);
+        let is_active = self.active(node.applied).contains(&to);
+        let taken = !superseded && term.0 >= self.fence(node.applied) && is_active;
         if term > node.term {
             (node.term, node.owns_term) = (term, false);
+            node.foreign_entry = node.foreign_entry.max(term.0);
         }
         if taken {
             node.value = Some(write);
@@ -239,20 +293,14 @@ impl Ordering {
 }
 
 impl World {
-    fn commit(&mut self) -> Option<()> {
+    fn commit(&mut self, change: Change) -> Option<()> {
         (self.committed < BACK).then(|| self.committed += 1)?;
-        if self.committed == BACK {
+        if self.committed == BACK && change == Change::Failover {
             // The transfer's source forwards every write until it applies the Raft entry that finishes the transfer.
             self.nodes[FIRST].value = self.nodes[NEXT].value;
             (self.nodes[FIRST].applied, self.nodes[NEXT].applied) = (BACK, BACK);
         }
         Some(())
-    }
-
-    fn values(&self) -> BTreeSet<Option<usize>> {
-        active(self.committed)
-            .map(|node| self.nodes[node].value)
-            .collect()
     }
 
     fn all_acknowledged(&self) -> bool {
@@ -278,8 +326,7 @@ impl Model for Ordering {
                 steps.extend([Step::Complete { node, write }, Step::Fail { node, write }]);
             }
         }
-        let forwards = world.forwards.iter().copied();
-        steps.extend(forwards.map(|(write, applied)| Step::Begin { write, applied }));
+        steps.extend(world.forwards.iter().copied().map(Step::Begin));
         steps.extend(world.in_flight.iter().copied().map(Step::Replicate));
     }
 
@@ -292,14 +339,15 @@ impl Model for Ordering {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(REPLICAS_AGREE, |_, world: &World| {
-                !world.all_acknowledged() || world.values().len() == 1
+            Property::always(REPLICAS_AGREE, |ordering: &Self, world: &World| {
+                !world.all_acknowledged() || ordering.values(world).len() == 1
             }),
-            Property::always(LATER_WRITE_STAYS, |_, world: &World| {
-                !(world.sequential && world.acknowledged[1]) || world.values() == [Some(1)].into()
+            Property::always(LATER_WRITE_STAYS, |ordering: &Self, world: &World| {
+                !(world.sequential && world.acknowledged[1])
+                    || ordering.values(world) == [Some(1)].into()
             }),
             Property::sometimes(REBUILT, |ordering: &Self, world: &World| {
-                let last = if ordering.failover { BACK } else { 0 };
+                let last = if ordering.change.is_some() { BACK } else { 0 };
                 world.acknowledged == [true; 2] && world.sent_at == [Some(last); 2]
             }),
         ]
