@@ -41,7 +41,7 @@ pub(crate) async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
 }
 
 async fn measure(plan: &Plan, leads: bool, signal: Signal) -> Result<f64> {
-    // The replica on the highest peer id orders writes, and the node that bootstraps becomes the Raft leader.
+    // The highest peer id orders the writes to shard 0 of `c`, and the node that bootstraps becomes the Raft leader.
     let (peer_ids, first) = match leads {
         true => ([3, 2, 1], 0),
         false => ([1, 2, 3], 2),

@@ -14,11 +14,13 @@ pub const PERMISSION_DENIED: u64 = 7;
 pub const RESOURCE_EXHAUSTED: u64 = 8;
 pub const FAILED_PRECONDITION: u64 = 9;
 pub const ABORTED: u64 = 10;
+pub const UNAVAILABLE: u64 = 14;
 
 /// The headers of the patches `write-fence` and `ordered-writes`.
 pub const APPLIED: &str = "x-raft-applied";
 pub const NUMBER: &str = "x-request-number";
 pub const ORDER: &str = "x-write-order";
+pub const DISPATCH: &str = "x-write-dispatch";
 pub const APPLY_FIRST: &str = "x-apply-first";
 
 /// A protobuf message. The field numbers are those of Qdrant's `.proto` files.

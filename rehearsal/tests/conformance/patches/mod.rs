@@ -3,11 +3,13 @@
 //! The tests need the real binary, and are skipped if it lacks their patch. With `ASSUME_PATCHES=1` they run anyway,
 //! which shows whether a release still needs the patch.
 
+mod abandoned_writes;
 mod access;
 mod concurrent_clients;
 mod crash_recovery;
 mod fence;
 mod fenced_transfers;
+mod first_replicas;
 mod fresh_reads;
 mod grpc;
 mod ordering;
@@ -18,6 +20,7 @@ mod snapshot_files;
 mod strace;
 mod tap;
 mod unlocked_transfers;
+mod waiting_writes;
 
 /// Generates a real-binary test for each `async fn(Lab)`, grouped by the patch that it needs.
 macro_rules! proofs {

@@ -18,7 +18,7 @@ fn in_term(id: u64, round: u64) -> Call {
     Call::upsert(id).with(ORDER, format!("{FAR}-{round}"))
 }
 
-async fn update(peer: &Peer, config: serde_json::Value) {
+pub async fn update(peer: &Peer, config: serde_json::Value) {
     let updated = peer.call("PATCH", "/collections/c", Some(config));
     updated.await.unwrap().result();
 }
@@ -73,15 +73,19 @@ async fn a_replica_refuses_an_earlier_term(lab: Lab) {
 }
 
 /// Creates a collection in which a new point becomes visible only after an optimization, which never runs.
-async fn with_deferred_points(lab: &Lab) -> [Peer; 1] {
-    let peers = cluster(lab).await;
+pub async fn defer_points(peers: &[Peer]) {
     let optimizers = json!({"prevent_unoptimized": true, "indexing_threshold": 1,
         "max_optimization_threads": 0, "default_segment_number": 1});
-    let config =
-        json!({"vectors": {"size": 1, "distance": "Dot"}, "optimizers_config": optimizers});
+    let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "optimizers_config": optimizers,
+        "shard_number": 1, "replication_factor": peers.len()});
     peers[0].put("/collections/c", config).await.result();
     let filled = peers[0].put("/collections/c/points", points(0..1000));
     filled.await.result();
+}
+
+async fn with_deferred_points(lab: &Lab) -> [Peer; 1] {
+    let peers = cluster(lab).await;
+    defer_points(&peers).await;
     peers
 }
 
@@ -105,6 +109,20 @@ async fn a_stored_write_does_not_block_the_next_term(lab: Lab) {
     let [peer] = with_deferred_points(&lab).await;
     assert_not_blocked(&peer, peer.try_write(1000..1001), in_term(0, 1)).await;
     assert_not_blocked(&peer, peer.send(&in_term(1001, 2)), in_term(0, 3)).await;
+}
+
+async fn a_write_that_waits_for_a_replica_does_not_block_the_next_term(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    let mut writes = peers[0].tap.hold(method("Upsert"));
+    let next_term = async {
+        let _stuck = writes.next().await;
+        promptly(peers[1].send(&in_term(1, 1))).await.code()
+    };
+    tokio::select! {
+        _ = peers[1].try_write(0..1) => panic!("the write did not wait"),
+        code = next_term => assert_eq!(code, OK),
+    }
 }
 
 async fn the_first_replica_starts_a_term_for_a_new_replica(lab: Lab) {
@@ -139,6 +157,33 @@ async fn an_unanswered_write_is_repeated_in_a_later_term(lab: Lab) {
     };
     tokio::join!(peers[1].write(0..1), lose_once);
     peers[1].assert_all_active().await;
+}
+
+/// Each attempt would advance the first replica's clock, and make the other replica look further behind.
+async fn a_write_is_not_repeated_while_it_cannot_succeed(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    peers[1].write(0..1).await;
+    let mut attempts = peers[0].tap.reject(method("Upsert"));
+    let checks = peers[0].tap.reject(method("HealthCheck"));
+    let mut write = Box::pin(peers[1].write(1..2));
+    stays_pending(&mut write, s(3)).await;
+    assert_eq!(attempts.so_far().len(), 1);
+    drop((attempts, checks));
+    promptly(write).await;
+    peers[1].assert_all_active().await;
+}
+
+async fn only_a_clients_timeout_is_limited(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    let limit = json!({"strict_mode_config": {"enabled": true, "max_timeout": 30}});
+    update(&peers[0], limit).await;
+    catch_up(&peers).await;
+    peers[0].write(0..1).await;
+    peers[0].assert_all_active().await;
+    let too_long = peers[0].put("/collections/c/points?timeout=31", points(0..1));
+    assert_eq!(too_long.await.status, 400);
 }
 
 async fn only_the_first_replica_applies_the_rate_limit(lab: Lab) {
@@ -209,8 +254,11 @@ super::proofs!(
         every_kind_of_write_is_ordered_by_default,
         a_replica_refuses_an_earlier_term,
         a_stored_write_does_not_block_the_next_term,
+        a_write_that_waits_for_a_replica_does_not_block_the_next_term,
         the_first_replica_starts_a_term_for_a_new_replica,
         an_unanswered_write_is_repeated_in_a_later_term,
+        a_write_is_not_repeated_while_it_cannot_succeed,
+        only_a_clients_timeout_is_limited,
         only_the_first_replica_applies_the_rate_limit,
         a_first_replica_over_its_quota_does_not_stop_the_others,
         a_first_replica_with_a_broken_log_does_not_stop_the_others,

@@ -1,5 +1,5 @@
-//! A cluster in which every node is behind a [`Tap`]. Node `n` has the peer id `n`, so the first one leads Raft and the
-//! last holder of a shard orders its writes.
+//! A cluster in which every node is behind a [`Tap`]. Node `n` has the peer id `n`, so the first one leads Raft. Among
+//! up to three holders of shard 0 of the collection `c`, the last one orders its writes.
 
 use std::ops::Deref;
 use std::time::Duration;

@@ -118,6 +118,11 @@ impl Caught {
         self.call.send(self.ip, INTERNAL).await.unwrap()
     }
 
+    /// Waits until the sender cancels the request, which must be held.
+    pub async fn canceled(mut self) {
+        self.respond.closed().await;
+    }
+
     pub fn reply(self, reply: Reply) {
         self.respond(passed(reply));
     }
