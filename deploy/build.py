@@ -1,7 +1,8 @@
 """Builds the templates from source/. Run it after every change there; it needs PyYAML.
 
 CloudFormation accepts at most 51,200 bytes without an S3 bucket, so the built templates are minified. cluster.yaml is
-cluster-full.yaml with the parameters in FULL_ONLY fixed at their defaults, and with shorter parameter descriptions.
+cluster-full.yaml with the parameters in FULL_ONLY fixed at their defaults, shorter parameter descriptions, and
+numbered conditions.
 """
 
 import json
@@ -146,6 +147,26 @@ def _without(template: Value, names: set[str]) -> Value:
     return result
 
 
+def _with_numbered_conditions(template: Value) -> Value:
+    """Renames the conditions to C0, C1 and so on. Their names have no effect on a stack."""
+    short = {name: f"C{number}" for number, name in enumerate(template["Conditions"])}
+
+    def field(key: str, value: Value) -> Value:
+        match key, value:
+            case "Condition", str():
+                return short[value]
+            case "Fn::If", [condition, *branches]:
+                return [short[condition], *renamed(branches)]
+        return renamed(value)
+
+    def renamed(value: Value) -> Value:
+        if isinstance(value, dict):
+            return {key: field(key, item) for key, item in value.items()}
+        return list(map(renamed, value)) if isinstance(value, list) else value
+
+    return renamed(template | {"Conditions": {short[name]: one for name, one in template["Conditions"].items()}})
+
+
 def _text(text: str) -> str:
     if "\n" in text:
         # Only the dashboard's JSON has several lines.
@@ -188,7 +209,7 @@ def build(name: str, *, for_checkov: bool = False) -> str:
         if not for_checkov and resource.get("Metadata", {}).pop("checkov", None) and not resource["Metadata"]:
             del resource["Metadata"]
     if name == "cluster.yaml":
-        template = _without(template, FULL_ONLY)
+        template = _with_numbered_conditions(_without(template, FULL_ONLY))
     lines = ["# Built by deploy/build.py from deploy/source/."]
     for section, content in template.items():
         if isinstance(content, dict):

@@ -29,11 +29,8 @@ def _expression(condition: Value) -> str:
 
 def _routes() -> list[tuple[str, str]]:
     """Returns each rule's path expression and target group by priority, then the default. gRPC is off by default."""
-    rules = [
-        one["Properties"]
-        for one in RESOURCES.values()
-        if one["Type"].endswith("::ListenerRule") and one.get("Condition") != "HasGrpc"
-    ]
+    always = (one for one in RESOURCES.values() if "Condition" not in one)
+    rules = [one["Properties"] for one in always if one["Type"].endswith("::ListenerRule")]
     rules.sort(key=lambda rule: rule["Priority"])
     routes = [(_expression(*rule["Conditions"]), _group(rule["Actions"])) for rule in rules]
     return [*routes, (".*", _group(RESOURCES["Listener"]["Properties"]["DefaultActions"]))]
