@@ -875,6 +875,21 @@ fn backups_are_on_where_the_store_is_shared() {
 }
 
 #[test]
+fn the_summary_of_a_dry_run_lists_repairs_as_disabled_and_backups_as_enabled() {
+    let summary = |mode| {
+        let entries = [
+            ("ENTRYPOINT_BACKUP_INTERVAL", "1h"),
+            ("ENTRYPOINT_REPAIR", mode),
+        ];
+        read(&entries).summary([10, 0, 0, 1].into())
+    };
+    let [on, off, _] = summary("dry-run");
+    assert!(on.contains("backups") && off.contains("repairs"), "{on}");
+    let [on, ..] = summary("act");
+    assert!(on.contains("repairs"), "{on}");
+}
+
+#[test]
 fn a_task_definition_of_the_first_release_defaults_to_archives() {
     let old = ("ENTRYPOINT_SETS", "1h");
     assert!(!read(&[old]).uses_repository());

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::now;
-use crate::config::{BackupInterval, Config, RepairMode};
+use crate::config::{BackupInterval, Config};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 use crate::runtime::pause;
 
@@ -75,8 +75,8 @@ pub(crate) enum RequestError {
     #[error("{0}")]
     Invalid(&'static str),
     /// Backups are disabled.
-    #[error("{0}")]
-    Off(&'static str),
+    #[error("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")]
+    Off,
     /// An operator has paused the controller.
     #[error("the controller was paused by {owner}: {reason}; run `entrypoint resume` to resume it")]
     Paused { owner: String, reason: String },
@@ -109,7 +109,7 @@ impl RequestError {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::NoCollection(_) => StatusCode::NOT_FOUND,
-            Self::Off(_)
+            Self::Off
             | Self::Paused { .. }
             | Self::Empty
             | Self::Pending { .. }
@@ -131,19 +131,13 @@ pub(crate) fn what(scope: &BackupScope) -> String {
 #[derive(Clone)]
 pub(crate) struct BackupRequests {
     qdrant: Client,
-    off: Option<&'static str>,
+    off: bool,
 }
 
 impl BackupRequests {
     /// `qdrant` connects to the local Qdrant.
     pub(crate) fn new(config: &Config, qdrant: Client) -> Self {
-        let off = match (config.backups, config.repair_mode) {
-            (BackupInterval::Off, _) => {
-                Some("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")
-            }
-            (_, RepairMode::DryRun) => Some("backups are disabled in dry-run mode"),
-            (BackupInterval::Every(_), _) => None,
-        };
+        let off = config.backups == BackupInterval::Off;
         Self { qdrant, off }
     }
 
@@ -161,8 +155,8 @@ impl BackupRequests {
                 "the owner of a backup must be at most 200 bytes long",
             ));
         }
-        if let Some(why) = self.off {
-            return Err(RequestError::Off(why));
+        if self.off {
+            return Err(RequestError::Off);
         }
         let at = now().ok_or(RequestError::Clock)?;
         if let Some(pause) = pause::read(&self.qdrant).await? {

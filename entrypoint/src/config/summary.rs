@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::{BackupInterval, Config, Period};
+use super::{BackupInterval, Config, Period, RepairMode};
 
 impl Config {
     /// Returns the three lines of the startup summary for a task at this address.
@@ -11,6 +11,10 @@ impl Config {
             (
                 self.cluster_size > 1,
                 "multiple nodes (ENTRYPOINT_CLUSTER_SIZE)",
+            ),
+            (
+                self.repair_mode == RepairMode::Act,
+                "repairs and restores (ENTRYPOINT_REPAIR)",
             ),
             (
                 self.backups != BackupInterval::Off,

@@ -165,7 +165,8 @@ variables! {
         "The timeout of a request to Qdrant or to another task.");
 
     repair_mode: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", Group::Usual, || RepairMode::Act,
-        "With `dry-run` the controller only reports what it would repair, and no task requests ECS task protection.");
+        "With `dry-run` the controller only reports what it would repair, no restore runs, and no task requests \
+         ECS task protection. Backups are still made, verified and expired.");
     quorum_recovery: QuorumRecoveryMode =
         QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", Group::Usual, || QuorumRecoveryMode::Auto,
         "After quorum loss, whether the survivors recover once the loss timeout expires, or wait for an operator.");

@@ -165,7 +165,6 @@ impl Task {
         let backups = retention_settings(&config).map(|kept| {
             let scheduled = scheduler::Settings {
                     kept,
-                    mode: config.repair_mode,
                     task: settings.task.clone(),
                     repository: config.uses_repository(),
                     storage: config.qdrant.storage_path.clone(),

@@ -24,8 +24,8 @@ use crate::shutdown::hand_over::{Collections, HandOverHopeless, can_save_alone};
 pub struct FinalBackupInput<'a> {
     /// Whether backups are enabled.
     pub backups: bool,
-    /// Whether the controller is paused or in plan-only mode.
-    pub held: bool,
+    /// Whether an operator has paused the controller.
+    pub paused: bool,
     /// Why the hand-over was abandoned.
     pub futile: &'a HandOverHopeless,
     /// The last observation.
@@ -62,9 +62,9 @@ pub enum NoFinalBackup {
     /// Backups are disabled.
     #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
     Off,
-    /// The controller is paused or in plan-only mode.
-    #[display("the controller is paused or in dry-run mode")]
-    Held,
+    /// An operator has paused the controller.
+    #[display("the controller is paused")]
+    Paused,
     /// The restore into this generation is not known to have finished.
     #[display("a restore is unfinished, so its source backup is still the latest")]
     Restoring,
@@ -89,7 +89,7 @@ impl NoFinalBackup {
     pub fn is_a_loss(&self) -> bool {
         matches!(
             self,
-            Self::NotRunning | Self::Held | Self::Unread(_) | Self::NoTime
+            Self::NotRunning | Self::Paused | Self::Unread(_) | Self::NoTime
         )
     }
 }
@@ -116,7 +116,7 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay
         HandOverHopeless::NoPeer => false,
         // No other peer holds these shards, even if the cluster continues.
         HandOverHopeless::OnlyCopies(_) | HandOverHopeless::TooSlow => true,
-        HandOverHopeless::NoConsensus => only_here,
+        HandOverHopeless::NoConsensus | HandOverHopeless::Held => only_here,
         other => other.is_the_end_of_all(),
     };
     let label = seen.disk.label.as_ref();
@@ -138,8 +138,8 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay
     if !input.backups {
         return Err(NoFinalBackup::Off);
     }
-    if input.held {
-        return Err(NoFinalBackup::Held);
+    if input.paused {
+        return Err(NoFinalBackup::Paused);
     }
     if label.restore {
         return Err(NoFinalBackup::Restoring);

@@ -472,7 +472,7 @@ fn copies(at: &[u64]) -> Collections {
 
 struct Ending {
     backups: bool,
-    held: bool,
+    paused: bool,
     futile: HandOverHopeless,
     scene: Scene,
     collections: Collections,
@@ -482,7 +482,7 @@ struct Ending {
 fn ending() -> Ending {
     Ending {
         backups: true,
-        held: false,
+        paused: false,
         futile: HandOverHopeless::Alone,
         scene: Scene::member(),
         collections: copies(&[1]),
@@ -503,7 +503,7 @@ impl Ending {
     fn wanted(&self) -> Result<FinalBackupWay, NoFinalBackup> {
         decide_final_backup(FinalBackupInput {
             backups: self.backups,
-            held: self.held,
+            paused: self.paused,
             futile: &self.futile,
             seen: &self.scene.seen,
             collections: &self.collections,
@@ -533,7 +533,10 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
         (
-            |e| e.futile = HandOverHopeless::Held,
+            |e| {
+                e.futile = HandOverHopeless::Held;
+                e.scene.seen.disk.voters = [1, 2, 3].map(PeerId).into();
+            },
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
         (
@@ -593,8 +596,8 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ),
         (|e| e.backups = false, |w| *w == NoFinalBackup::Off),
         (
-            |e| e.held = true,
-            |w| *w == NoFinalBackup::Held && w.is_a_loss(),
+            |e| e.paused = true,
+            |w| *w == NoFinalBackup::Paused && w.is_a_loss(),
         ),
         (
             |e| e.scene.seen.disk.label.as_mut().unwrap().restore = true,
@@ -668,7 +671,7 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
     }
     let refusals: [(fn(&mut Ending), NoFinalBackup); 4] = [
         (|e| e.backups = false, NoFinalBackup::Off),
-        (|e| e.held = true, NoFinalBackup::Held),
+        (|e| e.paused = true, NoFinalBackup::Paused),
         (
             |e| e.scene.seen.disk.label.as_mut().unwrap().restore = true,
             NoFinalBackup::Restoring,
@@ -686,6 +689,7 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
 fn collections_not_moved_in_time_are_backed_up_although_other_nodes_continue() {
     for futile in [
         HandOverHopeless::TooSlow,
+        HandOverHopeless::Held,
         HandOverHopeless::NoConsensus,
         HandOverHopeless::NobodyAnswers,
     ] {

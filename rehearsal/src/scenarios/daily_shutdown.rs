@@ -7,7 +7,7 @@ use planner::records::backup::BackupOrigin;
 use super::lose_everything::end_without_stale_reads;
 use super::prelude::*;
 use super::repairing::{Points, Wanted, begin_with};
-use super::rolling;
+use super::{rolling, scheduled_backups};
 use crate::ecs::{agent, api};
 use crate::efs::Fault;
 use crate::world::backups::{self, Backup};
@@ -33,6 +33,18 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                     .push(("ENTRYPOINT_LOSS_TIMEOUT", "6s".to_owned()));
             },
             run: |world| Box::pin(killed(world)),
+        },
+        Case {
+            name: "dry-run",
+            setup: |dry_run| {
+                setup(dry_run);
+                dry_run.env.extend([
+                    ("ENTRYPOINT_REPAIR", "dry-run".to_owned()),
+                    ("ENTRYPOINT_BACKUP_INTERVAL", "6s".to_owned()),
+                    ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
+                ]);
+            },
+            run: |world| Box::pin(dry_run(world)),
         },
         Case {
             name: "start-first",
@@ -168,6 +180,23 @@ async fn killed(world: &World) -> Result<(), Failure> {
     points.resume();
     points.more(world, 30).await?;
     end_without_stale_reads(world, points).await
+}
+
+/// A dry run of the repairs does not stop scheduled, requested or final backups, or their verification.
+async fn dry_run(world: &World) -> Result<(), Failure> {
+    let points = begin_with(world, ONE).await?;
+    scheduled_backups::next(world).await?;
+    let token = backups::ask(&*world.leader()?, None).await?;
+    scheduled_backups::requested_backup(world, &token).await?;
+    let verified = || {
+        let is_verified = |backup: &Backup| backup.verifications().is_ok_and(|all| !all.is_empty());
+        backups::all(world).ok()?.into_iter().find(is_verified)
+    };
+    let timeout = scheduled_backups::BACKUP_TIMEOUT;
+    world.aim("a verified backup", timeout, verified).await?;
+    points.audit(world).await?;
+    shut_down(world, &world.leader()?).await?;
+    final_backup(world).map(drop)
 }
 
 async fn start_first(world: &World) -> Result<(), Failure> {

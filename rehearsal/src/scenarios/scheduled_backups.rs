@@ -234,7 +234,7 @@ async fn on_demand(world: &World) -> Result<(), Failure> {
 }
 
 /// Waits until the backup with this request token has finished, and checks that it is the only one.
-async fn requested_backup(world: &World, token: &str) -> Result<Backup, Failure> {
+pub(super) async fn requested_backup(world: &World, token: &str) -> Result<Backup, Failure> {
     let of = |backup: &Backup| backup.answers(token);
     let finished = || {
         let all = backups::all(world).ok()?;

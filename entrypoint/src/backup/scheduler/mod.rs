@@ -37,7 +37,6 @@ use super::prune_repository::RepositoryPruning;
 use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
 use super::{BackupStore, cluster_view, now, restore_request};
-use crate::config::RepairMode;
 use crate::events;
 use crate::log::chain;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
@@ -64,8 +63,6 @@ const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish w
 pub(crate) struct Settings {
     /// The backup interval and retention policy.
     pub kept: retention::RetentionSettings,
-    /// In dry-run mode no backups are taken or deleted.
-    pub mode: RepairMode,
     /// This task's ID.
     pub task: TaskId,
     /// Whether to store shards in the restic repository.
@@ -177,9 +174,6 @@ impl BackupScheduler {
 
     /// Runs one iteration. An error explains what the scheduler is waiting for.
     async fn iterate(&mut self, now: Utc, state: &mut SchedulerState) -> Result<()> {
-        if self.settings.mode == RepairMode::DryRun {
-            bail!("backups are disabled in dry-run mode");
-        }
         if self
             .leadership
             .borrow()

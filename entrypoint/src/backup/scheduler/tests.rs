@@ -15,7 +15,6 @@ use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::tests::{Bench, LONG, bench, sample};
-use crate::config::RepairMode;
 
 const STOP_LEAVES: Duration = Duration::from_secs(100);
 
@@ -32,7 +31,6 @@ fn fixture() -> Fixture {
     let base = qdrant.local_addr().unwrap().try_into().unwrap();
     let settings = Settings {
         kept: RetentionSettings::default(),
-        mode: RepairMode::Act,
         task: "task-1".into(),
         repository: false,
         storage: store.dir.path().to_owned(),

@@ -85,8 +85,7 @@ pub(crate) fn start(
     });
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
     let pace = VerificationPace::of(between);
-    let (mode, client, store, shared_status) = (
-        config.repair_mode,
+    let (client, store, shared_status) = (
         parts.client.clone(),
         parts.backup_store.clone(),
         parts.shared_status.clone(),
@@ -94,7 +93,6 @@ pub(crate) fn start(
     let scheduler = leader::spawn(&leadership.clone(), move || {
         VerificationScheduler::new(
             pace,
-            mode,
             client.clone(),
             store.clone(),
             shared_status.clone(),

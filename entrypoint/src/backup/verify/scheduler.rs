@@ -26,7 +26,6 @@ use super::before_restore::{Awaited, awaited};
 use crate::backup::announced_wait::AnnouncedWait;
 use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::backup::{BackupStore, cluster_view, now, restore_request};
-use crate::config::RepairMode;
 use crate::events;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
@@ -46,7 +45,6 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 /// Schedules verifications while this node is the leader.
 pub(crate) struct VerificationScheduler {
     pace: VerificationPace,
-    mode: RepairMode,
     client: Client,
     backup_store: BackupStore,
     shared_status: channel::Sender<SharedStatus>,
@@ -93,7 +91,6 @@ impl VerificationScheduler {
     /// Creates the scheduler. `client` is the client for the local Qdrant.
     pub(crate) fn new(
         pace: VerificationPace,
-        mode: RepairMode,
         client: Client,
         backup_store: BackupStore,
         shared_status: channel::Sender<SharedStatus>,
@@ -101,7 +98,6 @@ impl VerificationScheduler {
     ) -> Self {
         Self {
             pace,
-            mode,
             client,
             backup_store,
             shared_status,
@@ -127,9 +123,6 @@ impl VerificationScheduler {
         let Some(leader) = self.leadership.borrow().clone() else {
             return Ok(());
         };
-        if self.mode == RepairMode::DryRun {
-            bail!("backup verification is disabled in dry-run mode");
-        }
         let awaited = match leader.restoring {
             true => awaited(&self.client, &self.backup_store, &self.shared_status).await?,
             false => None,

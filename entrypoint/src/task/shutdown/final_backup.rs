@@ -43,8 +43,8 @@ pub(crate) struct FailedHandOver {
     pub(crate) futile: HandOverHopeless,
     pub(crate) seen: Observation,
     pub(crate) collections: Collections,
-    /// Whether the controller is paused or in dry-run mode.
-    pub(crate) held: bool,
+    /// Whether an operator has paused the controller.
+    pub(crate) paused: bool,
 }
 
 /// The result of stopping Qdrant for a final backup, whether or not the backup succeeded.
@@ -68,7 +68,7 @@ impl Task {
         let retention = retention_settings(&self.config);
         let wanted = final_backup::decide_final_backup(FinalBackupInput {
             backups: retention.is_some(),
-            held: given.held,
+            paused: given.paused,
             futile: &given.futile,
             seen: &given.seen,
             collections: &given.collections,

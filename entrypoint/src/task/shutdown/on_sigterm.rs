@@ -128,7 +128,8 @@ impl Task {
     /// Waits until this peer has left the cluster, the handover cannot succeed, or its deadline passes.
     async fn hand_over(&mut self, began: Instant) -> HandOverResult {
         let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
-        let held = self.config.repair_mode == RepairMode::DryRun || self.paused().await;
+        let paused = self.paused().await;
+        let held = paused || self.config.repair_mode == RepairMode::DryRun;
         let backups = retention_settings(&self.config).is_some();
         let half = self.stop_budget.hand_over_left(Duration::ZERO) / 2;
         let mut handover = HandOver::default();
@@ -175,7 +176,7 @@ impl Task {
                             futile: why,
                             seen: observed.seen,
                             collections,
-                            held,
+                            paused,
                         }),
                     };
                 }
