@@ -476,3 +476,14 @@ groups:
           description: "The data is deleted when the tasks stop. Backups are kept."
           action: "If this is unintended, raise the desired count immediately."
           runbook: docs/runbook.md#no_task_wanted
+      - alert: QdrantJobStalled
+        expr: "max by (name) (entrypoint_alarm{name=\"job_stalled\"}) == 1"
+        for: 0m
+        labels:
+          severity: critical
+          alarm: job_stalled
+        annotations:
+          summary: "A background job of the leader has crashed, or its work has been due for 30 minutes without progress."
+          description: "The work that the alarm message names is not being done: a backup, verification, pruning, canary run or comparison of replicas."
+          action: "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task."
+          runbook: docs/runbook.md#job_stalled

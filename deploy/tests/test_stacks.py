@@ -65,13 +65,15 @@ def test_everything_is_created(create: Create, template: str, parameters: dict[s
 @pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
 def test_it_has_every_alarm_of_the_list_and_no_other(create: Create, template: str) -> None:
     rules = yaml.safe_load((DEPLOY / "alarms" / "prometheus.yaml").read_text())["groups"][0]["rules"]
-    wanted = {rule["alert"] for rule in rules}
+    alerts = [rule["alert"] for rule in rules]
+    # The rest of the list shares one alarm.
+    wanted = {*alerts[: alerts.index("QdrantJobStalled")], "OtherAlarm"}
     if template == "single.yaml":
         # These would fire on every scheduled stop or start.
         wanted -= {"QdrantNoTaskAnswers", "QdrantNoTaskReady", "QdrantNoTaskWanted"}
     stack = create(template)
     found = {name for name, (kind, _) in stack.resources.items() if kind == "AWS::CloudWatch::Alarm"}
-    assert {name for name in found if name.startswith("Qdrant")} == wanted
+    assert {name for name in found if name.startswith(("Qdrant", "OtherAlarm"))} == wanted
 
     environment = _environment(stack)
     assert environment["ENTRYPOINT_CLOUDWATCH"] == "1m"

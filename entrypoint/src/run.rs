@@ -35,7 +35,6 @@ use crate::platform::identity::Identity;
 use crate::platform::tls::Tls;
 use crate::qdrant::process::{Reaper, StopBudget, passthrough};
 use crate::qdrant::{self, Qdrant};
-use crate::runtime::leader;
 use crate::store::records::StoreRecords;
 use crate::store::{self, StoreHandle};
 use crate::task::Observer;
@@ -245,7 +244,9 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         namespace,
     ));
     let peers_file = PeersFile::new(records, shared_status.clone(), ports);
-    leader::spawn(&task.leadership.subscribe(), move || peers_file.clone()).detach();
+    task.driver
+        .spawn("peers.json", move || peers_file.clone())
+        .detach();
     let liveness_timeout = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
     tokio::spawn(async move {
         let served = control_port::serve(

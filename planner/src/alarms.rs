@@ -3,6 +3,7 @@
 //! The runbook's alarm reference, the Prometheus rules, the CloudWatch alarms in the templates, `entrypoint status`
 //! and the status page are all generated from this list. A name is never reused with another meaning.
 
+pub mod stalls;
 pub mod standing;
 
 use core::fmt;
@@ -235,6 +236,12 @@ alarms! {
         "The desired count of the ECS service is zero.",
         "The data is deleted when the tasks stop. Backups are kept.",
         "If this is unintended, raise the desired count immediately.";
+    // Add new alarms at the end. Those from here on share one CloudWatch alarm, because the templates have no room for
+    // more.
+    JobStalled = "job_stalled", Critical,
+        "A background job of the leader has crashed, or its work has been due for 30 minutes without progress.",
+        "The work that the alarm message names is not being done: a backup, verification, pruning, canary run or comparison of replicas.",
+        "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task.";
 }
 
 impl fmt::Display for AlarmName {

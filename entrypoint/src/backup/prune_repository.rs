@@ -7,7 +7,7 @@ use ::repository::Pruned;
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::catalog::KnownBackup;
 use planner::backup::folder::RecordRead;
-use planner::backup::prune::repository::{RepositoryStep, next_repository_step};
+use planner::backup::prune::repository::{MAX_POSTPONEMENT, RepositoryStep, next_repository_step};
 use planner::records::backup::ids::BackupId;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -15,6 +15,7 @@ use super::BackupStore;
 use super::repository::{BackupRepository, translated};
 use crate::events;
 use crate::log::chain;
+use crate::runtime::due::{Due, Progress};
 use crate::store::{Op, StoreError};
 
 /// The interval between prunes. A prune also rewrites the restic index, which grows by one file for each shard of each
@@ -33,6 +34,8 @@ pub(super) struct RepositoryPruning {
     stuck: Option<String>,
     /// The backups that have a restic snapshot but no directory in the store, and when each was first found missing.
     missing_since: BTreeMap<BackupId, Instant>,
+    /// Advanced by a successful prune, and whenever there is nothing to prune.
+    pub(super) progress: Progress,
 }
 
 impl RepositoryPruning {
@@ -44,12 +47,22 @@ impl RepositoryPruning {
             under_way: None,
             stuck: None,
             missing_since: BTreeMap::new(),
+            progress: Progress::default(),
         }
     }
 
     /// The alarm text for a problem that an operator must fix before any space can be freed.
     pub(super) fn stuck(&self) -> Option<String> {
         self.stuck.clone()
+    }
+
+    /// The prune as due work, if [`Self::poll`] is called every `polled`.
+    pub(super) fn due(&self, polled: Duration) -> Due {
+        // One poll starts a prune and a later one collects its result. A single prune may fail.
+        let attempt = PRUNE_INTERVAL + MAX_POSTPONEMENT + polled * 2;
+        self.progress
+            .due("pruning the restic repository")
+            .every(attempt * 2)
     }
 
     /// Starts a prune if one is due, or collects the result of a running one. The error explains why pruning failed or
@@ -80,6 +93,7 @@ impl RepositoryPruning {
         }
         let snapshotted = self.backup_store.repository(Op::List, snapshots).await;
         let Some(snapshotted) = snapshotted? else {
+            self.progress.advance();
             return Ok(());
         };
         match next_repository_step(
@@ -134,6 +148,7 @@ impl RepositoryPruning {
             removed,
             recovered
         );
+        self.progress.advance();
         Ok(())
     }
 
@@ -189,8 +204,12 @@ mod tests {
         };
         assert!(pruning.ended(prune().await).is_err());
         assert!(pruning.stuck().unwrap().contains("snapshots/0000"));
+        let idle =
+            |pruning: &RepositoryPruning| pruning.due(LONG).at("backup", Instant::now()).idle;
+        assert_eq!(idle(&pruning), None);
         std::fs::remove_file(damaged).unwrap();
         pruning.ended(prune().await).unwrap();
         assert_eq!(pruning.stuck(), None);
+        assert!(idle(&pruning).is_some());
     }
 }

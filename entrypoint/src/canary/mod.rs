@@ -19,10 +19,10 @@ use tokio::time::Instant;
 
 use crate::config::Period as Pause;
 use crate::qdrant::probe_commit;
-use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
+use crate::runtime::due::Progress;
+use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::SharedStatus;
-use crate::runtime::status::{Outcome, Step, StepName};
+use crate::runtime::status::{Outcome, SharedStatus, Step, StepName};
 use crate::{events, log};
 
 /// The retry interval for deleting the collection of an interrupted run.
@@ -41,6 +41,8 @@ pub(crate) struct Canary {
     due: Arc<Mutex<Instant>>,
     /// Whether `step` has run since this task became the leader.
     started: bool,
+    /// Advanced by a scheduled run with any result; if scheduled runs are disabled, by a cleanup.
+    progress: Progress,
 }
 
 impl LeaderJob for Canary {
@@ -48,22 +50,40 @@ impl LeaderJob for Canary {
         let mut due = self.due.lock().await;
         if !std::mem::replace(&mut self.started, true) {
             // Discard the outdated canary result from this task's previous term as leader.
-            self.change(|last| *last = None);
-            *due = self.next(self.clean().await);
+            self.shared_status.send_if_modified(|shared_status| {
+                shared_status.status.canary.last = None;
+                false
+            });
+            *due = self.next(self.clean().await.is_ok());
         } else if *due <= Instant::now() {
-            let clean = self.clean().await;
-            if clean && self.pause != Pause::Off {
-                self.run_scheduled().await;
+            let cleaned = self.clean().await;
+            let clean = cleaned.is_ok();
+            let ran = match cleaned {
+                Ok(()) if self.pause != Pause::Off => self.run_scheduled().await,
+                cleaned => cleaned,
+            };
+            match ran {
+                Ok(()) => self.progress.advance(),
+                Err(why) => self.progress.held_up(format!("{why:#}")),
             }
             // Clean up again: the controller ignores canary collections, so their replicas would block the removal of a
             // dead peer.
-            *due = self.next(clean && self.clean().await);
+            *due = self.next(clean && self.clean().await.is_ok());
         }
         // Limit the sleep, because a manual run may leave a collection behind and bring the next cleanup forward.
         Next::After(
             due.saturating_duration_since(Instant::now())
                 .min(CLEANUP_RETRY),
         )
+    }
+
+    fn due(&self) -> Vec<Due> {
+        let (work, interval) = match self.pause {
+            Pause::Every(interval) => ("the next run", interval),
+            Pause::Off => ("the cleanup of earlier runs", CLEANUP_INTERVAL),
+        };
+        // A run that is skipped, for example while a task is replaced, is not retried before the next one is due.
+        vec![self.progress.due(work).every(interval.saturating_mul(2))]
     }
 }
 
@@ -82,6 +102,7 @@ impl Canary {
             leadership,
             due: Arc::new(Mutex::new(Instant::now())),
             started: false,
+            progress: Progress::default(),
         }
     }
 
@@ -94,7 +115,7 @@ impl Canary {
             // The caller may have disconnected.
             let _ = answer.send(canary.run_manual().await);
             let leads = canary.leadership.borrow().is_some();
-            if leads && !canary.clean().await {
+            if leads && canary.clean().await.is_err() {
                 *due = canary.next(false);
             }
         });
@@ -111,37 +132,22 @@ impl Canary {
         Instant::now() + pause
     }
 
-    /// Deletes the collections of interrupted canary runs. Returns true if none remain.
-    async fn clean(&self) -> bool {
-        if pause::may_hold(&self.client).await {
-            return false;
-        }
-        let Err(why) = leftovers::clean(&self.client).await else {
-            self.change(|last| drop(last.take_if(|last| last.is_leftover())));
-            return true;
-        };
-        self.report_skipped(format!(
-            "cannot clean up after an earlier canary run: {why:#}"
-        ));
-        // A leftover collection blocks further runs. If nothing else blocks them, record a failure to raise the alarm.
-        if self.check_preconditions().await.is_ok() {
-            self.change(|last| *last = Some(Outcome::leftover(format!("{why:#}"), last.as_ref())));
-        }
-        false
+    /// Deletes the collections of interrupted canary runs. Fails if any may remain, which blocks further runs.
+    async fn clean(&self) -> Result<()> {
+        pause::ensure_none(&self.client).await?;
+        leftovers::clean(&self.client).await.map_err(|why| {
+            self.skipped(format!(
+                "cannot clean up after an earlier canary run: {why:#}"
+            ))
+        })
     }
 
-    fn change(&self, last: impl FnOnce(&mut Option<Outcome>)) {
-        self.shared_status.send_if_modified(|shared_status| {
-            last(&mut shared_status.status.canary.last);
-            false
-        });
-    }
-
-    async fn run_scheduled(&self) {
-        match self.check_preconditions().await {
-            Ok(()) => drop(self.run_and_record().await),
-            Err(why) => self.report_skipped(why.to_string()),
-        }
+    /// Fails if the run is skipped.
+    async fn run_scheduled(&self) -> Result<()> {
+        let allowed = self.check_preconditions().await;
+        allowed.map_err(|why| self.skipped(why.to_string()))?;
+        self.run_and_record().await;
+        Ok(())
     }
 
     async fn run_manual(&self) -> Result<Outcome> {
@@ -173,11 +179,13 @@ impl Canary {
         outcome
     }
 
-    fn report_skipped(&self, why: String) {
+    /// Publishes why the canary is skipped, and returns that as an error.
+    fn skipped(&self, why: String) -> anyhow::Error {
         self.shared_status.send_if_modified(|shared_status| {
-            shared_status.status.canary.rests = Some(why);
+            shared_status.status.canary.rests = Some(why.clone());
             false
         });
+        anyhow!(why)
     }
 
     /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
@@ -219,4 +227,31 @@ fn unavailable_nodes(context: &LeaderContext) -> usize {
     peers
         .filter(|peer| peer.liveness != Liveness::Alive || peer.details.ending)
         .count()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::api::control_port::tests::shared_status;
+    use crate::runtime::leader::tests::alarm_of;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_canary_that_is_always_skipped_raises_the_alarm_with_the_reason() {
+        let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+        let base = unresponsive.local_addr().unwrap().try_into().unwrap();
+        let canary = Canary::new(
+            Client::new(base, None, Duration::from_secs(300)).unwrap(),
+            Pause::Every(Duration::from_secs(300)),
+            watch::channel(shared_status()).0,
+            watch::channel(None).1,
+        );
+        assert_eq!(alarm_of(canary.clone(), 39).await, None);
+        let text = alarm_of(canary, 41).await.unwrap();
+        assert!(
+            text.contains("the next run") && text.contains("metadata"),
+            "{text}"
+        );
+    }
 }

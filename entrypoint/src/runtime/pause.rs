@@ -19,6 +19,8 @@ const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
 pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How many characters of the owner and of the reason appear in messages.
 pub(crate) const SHOWN: usize = 1000;
+/// The end of the reason of a pause whose record is invalid.
+const UNTIL_RESUMED: &str = "run `entrypoint resume` to clear it";
 
 /// The body of `POST /v1/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -99,6 +101,11 @@ pub(crate) async fn ensure_none(client: &Client) -> anyhow::Result<()> {
     }
 }
 
+/// Whether the pause ends by itself. One with an invalid record does not.
+pub(crate) fn expires(pause: &Pause) -> bool {
+    !pause.reason.ends_with(UNTIL_RESUMED)
+}
+
 fn in_force(
     read: Result<Option<Record>, MetadataError>,
     now: Timestamp,
@@ -116,9 +123,7 @@ fn in_force(
             })),
         Err(MetadataError::Invalid { key, why }) => Ok(Some(Pause {
             owner: "unknown".to_owned(),
-            reason: format!(
-                "cluster metadata key {key} is invalid ({why}); run `entrypoint resume` to clear it"
-            ),
+            reason: format!("cluster metadata key {key} is invalid ({why}); {UNTIL_RESUMED}"),
         })),
         Err(error) => Err(error),
     }
@@ -149,6 +154,7 @@ mod tests {
         let pause = in_force(value.clone(), at(99)).unwrap();
         assert_eq!(pause.owner, "on call");
         assert!(pause.reason.starts_with("a restore (until 1970"));
+        assert!(expires(&pause));
         assert_eq!(in_force(value, at(100)), None);
     }
 
@@ -157,6 +163,7 @@ mod tests {
         for value in [json!("yes"), json!({"owner": "x"}), json!([])] {
             let pause = in_force(value, at(0)).unwrap();
             assert!(pause.reason.contains("entrypoint resume"), "{pause:?}");
+            assert!(!expires(&pause));
         }
         assert_eq!(in_force(json!(null), at(0)), None);
     }

@@ -8,6 +8,7 @@ use planner::alarms::standing::{backup_overdue, canary_fails, copies_missing, no
 use planner::capacity::scale_out;
 use planner::records::backup::ids::BackupId;
 
+use crate::runtime::pause;
 use crate::runtime::status::Status;
 
 /// Returns the disk and memory alarms. If the number of local `replicas` is known, each says whether more tasks can
@@ -52,6 +53,14 @@ pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timesta
         alarms.extend(canary_fails(canary.failed_in_a_row, &steps));
     }
     alarms
+}
+
+/// Whether the leader's jobs have a reason to wait that ends by itself: an operator's pause, or an advancing restore.
+pub(crate) fn jobs_are_excused(status: &Status) -> bool {
+    let cluster = status.controller.cluster.as_ref();
+    let paused = cluster.and_then(|cluster| cluster.view.paused.as_ref());
+    let restoring = !status.restore.activity.is_empty() && status.restore.alarm.is_none();
+    paused.is_some_and(pause::expires) || restoring
 }
 
 #[cfg(test)]
@@ -194,6 +203,22 @@ mod tests {
                 "{case}, backups off"
             );
         }
+    }
+
+    #[test]
+    fn a_pause_or_an_advancing_restore_excuses_the_jobs() {
+        let mut status = crate::api::metrics::tests::controller(0);
+        assert!(!jobs_are_excused(&status));
+        status.restore.activity = "restoring collection notes".to_owned();
+        assert!(jobs_are_excused(&status));
+        status.restore.alarm = Some("the restore is stuck".to_owned());
+        assert!(!jobs_are_excused(&status));
+        let cluster = Arc::make_mut(status.controller.cluster.as_mut().unwrap());
+        cluster.view.paused = Some(planner::repair::cluster_view::Pause {
+            owner: "on call".to_owned(),
+            reason: "maintenance".to_owned(),
+        });
+        assert!(jobs_are_excused(&status));
     }
 
     #[test]

@@ -44,7 +44,7 @@ use crate::platform::identity::Identity;
 use crate::qdrant::Qdrant;
 use crate::qdrant::process::StopBudget;
 use crate::repair::PeerWatch;
-use crate::runtime::leader::LeaderContext;
+use crate::runtime::leader::{JobDriver, LeaderContext};
 use crate::runtime::status::SharedStatus;
 use crate::store::records::StoreRecords;
 
@@ -118,6 +118,7 @@ pub(crate) struct Task {
     pub(crate) journal: decision_log::Journal,
     pub(crate) watch: PeerWatch,
     pub(crate) leadership: watch::Sender<Option<LeaderContext>>,
+    pub(crate) driver: JobDriver,
     pub(crate) protection: Option<ProtectionKeeper>,
     pub(crate) wanted: Option<WantedByEcs>,
     pub(crate) waiting_tasks: WaitingTasks,

@@ -71,6 +71,10 @@ impl Task {
             interval,
             Timestamp::now(),
         ));
+        alarms.extend(
+            self.driver
+                .alarm(crate::task::alarms::jobs_are_excused(status)),
+        );
         let replicas = self.qdrant.replicas();
         alarms.extend(crate::task::alarms::resources(status, replicas));
         steady(&status.raised, alarms)

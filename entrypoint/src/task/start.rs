@@ -20,7 +20,7 @@ use crate::canary::Canary;
 use crate::platform::vitals::{ClientPressure, Sampler};
 use crate::repair::content::ContentVerifier;
 use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
-use crate::runtime::leader;
+use crate::runtime::leader::JobDriver;
 use crate::runtime::status::{SharedStatus, Status};
 use crate::task::decision_log;
 
@@ -114,15 +114,16 @@ impl Task {
         });
         let repair_settings = controller_settings(&config);
         let (leadership_sender, leadership) = watch::channel(None);
+        let driver = JobDriver::new(leadership.clone());
         let (client, mode) = (qdrant.client(), config.repair_mode);
         let prober = observer.prober();
-        let controller = leader::spawn(
-            &leadership,
+        let controller = driver.spawn(
+            "controller",
             cloning!(client, prober, repair_settings, shared_status, leadership => Controller::new(client, prober, repair_settings, mode, shared_status, leadership)),
         );
         let (records, loss_timeout) = (store_records.second_handle(), config.loss_timeout);
-        let sweeper = leader::spawn(
-            &leadership,
+        let sweeper = driver.spawn(
+            "member cleanup",
             cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
         );
         let findings = Findings::new(shared_status.clone());
@@ -130,8 +131,8 @@ impl Task {
             config.divergence_interval,
             qdrant.has_patch("ordered-writes"),
         );
-        let comparer = leader::spawn(
-            &leadership,
+        let comparer = driver.spawn(
+            "clock comparison",
             cloning!(client, findings, leadership => Comparer::new(client, interval, ordered_writes, findings, leadership)),
         );
         let content = Arc::new(ContentVerifier::new(
@@ -142,11 +143,11 @@ impl Task {
             findings,
             leadership.clone(),
         ));
-        let content = leader::spawn(&leadership, move || content.job());
+        let content = driver.spawn("comparison", move || content.job());
         let (calls, called) = CurrentWork::new();
         // The restore job runs even if backups are disabled, because the store may hold earlier backups.
-        let restorer = leader::spawn(
-            &leadership,
+        let restorer = driver.spawn(
+            "restore",
             cloning!(config, client, prober, restore_sources, shared_status, leadership => Restorer::new(&config, client, prober, restore_sources, shared_status, leadership)),
         );
         let (orders, ordered) = CurrentWork::new();
@@ -159,6 +160,7 @@ impl Task {
                 shared_status: shared_status.clone(),
                 calls: called.clone(),
             },
+            &driver,
             leadership.clone(),
             ordered,
         );
@@ -178,7 +180,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
                 config.qdrant.storage_path.clone(),
             );
             BackupHandles {
-                _scheduler: leader::spawn(&leadership, scheduler),
+                _scheduler: driver.spawn("backup", scheduler),
                 _worker: AbortOnDropHandle::new(tokio::spawn(worker.run(called))),
             }
         });
@@ -232,8 +234,9 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
                 comparer,
                 content,
                 vitals,
-                leader::spawn(&leadership, cloning!(canary => canary)),
+                driver.spawn("canary", cloning!(canary => canary)),
             ],
+            driver,
         };
         (task, reader, canary)
     }

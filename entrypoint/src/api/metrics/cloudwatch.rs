@@ -18,6 +18,13 @@ use crate::runtime::status::SharedStatus;
 
 /// The prefix of alarm metrics. They are sent only while the alarm is active, so inactive alarms cost nothing.
 pub(crate) const ALARM_PREFIX: &str = "alarm_";
+/// The metric of `OtherAlarm` in the templates. It is sent while any alarm is active that [`is_shared`].
+pub(super) const SHARED_ALARM: &str = "alarm_other";
+
+/// Whether the templates watch this alarm through `OtherAlarm`, instead of through a CloudWatch alarm of its own.
+pub(super) fn is_shared(alarm: AlarmName) -> bool {
+    alarm >= AlarmName::JobStalled
+}
 
 /// Logs one line per interval until the process exits. `namespace` defaults to the service name.
 pub(crate) async fn run(
@@ -79,6 +86,9 @@ pub(crate) fn line(
     }
     for alarm in raised {
         add(format!("{ALARM_PREFIX}{alarm}"), "Count", 1.0);
+    }
+    if raised.iter().copied().any(is_shared) {
+        add(SHARED_ALARM.to_owned(), "Count", 1.0);
     }
     let directive = json!({
         "Namespace": namespace,

@@ -3,8 +3,11 @@
 
 use std::fmt::Write;
 
+use planner::alarms::{AlarmName, Severity};
+
+use super::cloudwatch::{SHARED_ALARM, is_shared};
 use super::list::{ALL, Scope};
-use super::rules::{self, Watched};
+use super::rules::{self, CloudWatch};
 
 const HEAD: &str = "\
 # Metrics
@@ -55,11 +58,12 @@ const CLOUDWATCH: &str = "
 
 With `ENTRYPOINT_CLOUDWATCH=1m`, each task logs one line per minute that CloudWatch Logs converts into metrics in the
 namespace `ENTRYPOINT_CLOUDWATCH_NAMESPACE`. The metrics have no dimensions, so all tasks of a service share them.
-Only the metrics marked ☁ are sent, plus `alarm_NAME` while an alarm is active.
+Only the metrics marked ☁ are sent, plus `alarm_NAME` while an alarm is active, and `alarm_other` while one of those
+is active that share [`OtherAlarm`](runbook.md#otheralarm).
 
 At 2026 prices in us-east-1 ($0.30 per metric per month, $0.50 per GB of logs), this costs about $5 per month for six
-tasks. The templates in `deploy/` create a CloudWatch alarm for each alarm in the runbook, at $0.10 per month each.
-For your own templates, `entrypoint alarms --json` prints their properties.
+tasks. The templates in `deploy/` create CloudWatch alarms for the alarms in the runbook, at $0.10 per month each.
+For your own templates, `entrypoint alarms --json` prints the properties of one for each.
 ";
 
 /// The text of `docs/metrics.md`.
@@ -121,12 +125,18 @@ pub fn template() -> String {
 Resources:
 "
     .to_owned();
-    for Watched {
-        entry,
-        prometheus,
-        cloudwatch: alarm,
-    } in rules::all()
-    {
+    let shared = AlarmName::ALL.iter().filter(|alarm| is_shared(**alarm));
+    let shared: Vec<_> = shared.map(|alarm| alarm.entry()).collect();
+    let own = rules::all()
+        .into_iter()
+        .filter(|it| !shared.contains(&it.entry));
+    let own = own.map(|it| (it.prometheus.alert, it.entry.condition, it.cloudwatch));
+    let other = (
+        "OtherAlarm".to_owned(),
+        "The status page and the log name the active alarm.",
+        CloudWatch::while_sent(SHARED_ALARM.to_owned(), Severity::Critical),
+    );
+    for (name, description, alarm) in own.chain([other]) {
         let (period, periods) = (alarm.period, alarm.evaluation_periods);
         // "1 out of N periods" is equivalent to the maximum over one longer period, which keeps the template smaller.
         let window = match alarm.datapoints_to_alarm {
@@ -139,8 +149,8 @@ Resources:
             text,
             "  {}: {{Type: AWS::CloudWatch::Alarm, Properties: {{AlarmDescription: {}, Namespace: !Ref AWS::StackName, \
              MetricName: {}, Statistic: {}, ComparisonOperator: {}, Threshold: {}, {window}, TreatMissingData: {}}}}}",
-            prometheus.alert,
-            serde_json::Value::from(entry.condition),
+            name,
+            serde_json::Value::from(description),
             alarm.metric_name,
             alarm.statistic,
             alarm.comparison_operator,

@@ -90,17 +90,10 @@ pub fn all() -> Vec<Watched> {
                     Severity::Warning => "2m",
                 },
             },
-            cloudwatch: CloudWatch {
-                metric_name: format!("{ALARM_PREFIX}{}", entry.name),
-                comparison_operator: "GreaterThanThreshold",
-                threshold: 0,
-                datapoints_to_alarm: match entry.severity {
-                    Severity::Critical => 1,
-                    Severity::Warning => 2,
-                },
-                treat_missing_data: "notBreaching",
-                ..CloudWatch::new()
-            },
+            cloudwatch: CloudWatch::while_sent(
+                format!("{ALARM_PREFIX}{}", entry.name),
+                entry.severity,
+            ),
             entry,
         }
     });
@@ -129,6 +122,21 @@ pub fn all() -> Vec<Watched> {
 }
 
 impl CloudWatch {
+    /// An alarm that fires while the tasks send the metric.
+    pub(super) fn while_sent(metric_name: String, severity: Severity) -> Self {
+        Self {
+            metric_name,
+            comparison_operator: "GreaterThanThreshold",
+            threshold: 0,
+            datapoints_to_alarm: match severity {
+                Severity::Critical => 1,
+                Severity::Warning => 2,
+            },
+            treat_missing_data: "notBreaching",
+            ..Self::new()
+        }
+    }
+
     fn new() -> Self {
         Self {
             metric_name: String::new(),

@@ -280,6 +280,20 @@ fn every_rule_fires_for_its_alarm_and_for_no_other() {
 }
 
 #[test]
+fn every_alarm_sends_a_metric_that_exactly_one_alarm_of_the_templates_watches() {
+    let template = docs::template();
+    let samples = Samples::default();
+    for alarm in AlarmName::ALL {
+        let line = cloudwatch::line(&[*alarm].into(), &samples, "search", Timestamp::UNIX_EPOCH);
+        let sent: BTreeMap<String, serde_json::Value> = serde_json::from_str(&line).unwrap();
+        let watchers = |name| template.matches(&format!("MetricName: {name},")).count();
+        assert_eq!(sent.keys().map(watchers).sum::<usize>(), 1, "{line}");
+    }
+    // Released alarms keep their own CloudWatch alarm, and no later one gets one.
+    assert_eq!(template.matches("\n  Qdrant").count(), 43);
+}
+
+#[test]
 fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
     let status = full();
     let all = AlarmName::ALL.iter().copied().collect();

@@ -273,6 +273,7 @@ impl BackupScheduler {
 
     /// Updates the alarms after a cluster of `peers` nodes has finished a backup.
     pub(super) fn record_finished(&mut self, manifest: &BackupManifest, peers: usize) {
+        self.backup_progress.advance();
         self.failures.made(manifest);
         if manifest.scope != BackupScope::All {
             return;
@@ -303,6 +304,8 @@ impl BackupScheduler {
             event = events::BACKUP_GIVEN_UP,
             "Aborted backup {backup}: {why}"
         );
+        self.backup_progress
+            .held_up(format!("backup {backup} was aborted: {why}"));
         Ok(true)
     }
 

@@ -39,7 +39,8 @@ use super::run::FailedReplicas;
 use super::{BackupStore, cluster_view, now, restore_request};
 use crate::events;
 use crate::log::chain;
-use crate::runtime::leader::{LeaderJob, Leadership, Next};
+use crate::runtime::due::Progress;
+use crate::runtime::leader::{Due, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedStatus};
 
@@ -102,6 +103,10 @@ pub(crate) struct BackupScheduler {
     /// The number of consecutive backups that took longer than the time available for a final backup.
     slow_backups: u32,
     password_tried: Option<Instant>,
+    /// Advanced by every finished backup, including those of other leaders.
+    backup_progress: Progress,
+    /// Advanced by a pass that deletes expired backups without a problem.
+    retention_progress: Progress,
 }
 
 /// The identity and Qdrant version of the cluster that is being backed up.
@@ -161,6 +166,8 @@ impl BackupScheduler {
             final_backup_too_slow: false,
             slow_backups: 0,
             password_tried: None,
+            backup_progress: Progress::default(),
+            retention_progress: Progress::default(),
         }
     }
 
@@ -251,6 +258,12 @@ impl BackupScheduler {
             Some(_) => off,
             None => self.is_empty(now).await?.then_some(HoldReason::Empty),
         };
+        if hold == Some(HoldReason::Empty) {
+            // No backup is due, and pruning only follows a backup.
+            self.backup_progress.advance();
+            self.retention_progress.advance();
+            self.repository_pruning.progress.advance();
+        }
         let tick = state.clock.tick(&ScheduleInput {
             now,
             taken: catalog.taken(),
@@ -390,21 +403,43 @@ impl BackupScheduler {
                 running,
             })
             .await?;
+        let ended = |backup: &KnownBackup| {
+            let took = Duration::from_secs(backup.contents()?.seconds);
+            Some(backup.id.time().plus(took))
+        };
+        if let Some(ended) = catalog.seen().iter().filter_map(ended).max() {
+            self.backup_progress.advanced_ago(now.since(ended));
+        }
         let reading = restore_request::reading(&self.client).await;
         if let Ok(Some(backup)) = reading {
             catalog.mark_in_use(backup);
         }
         // If the restore record is unreadable, for example because a newer version wrote it, any backup may be in use.
-        if !paused && reading.is_ok() {
+        if let Err(why) = &reading {
+            let why = format!(
+                "cannot tell which backup a restore is using: {}",
+                chain(why)
+            );
+            self.retention_progress.held_up(&why);
+            self.repository_pruning.progress.held_up(why);
+        } else if !paused {
             // A failed deletion must not block the next backup.
             let mut problems = self
                 .pruner
                 .prune(catalog, ours, running, &checked, now)
                 .await;
+            match problems.first() {
+                Some(why) => self.retention_progress.held_up(why),
+                None => self.retention_progress.advance(),
+            }
             let every = self.settings.kept.interval;
             let near = |waited| is_backup_near(every, now, requested, waited);
             let pruned = self.repository_pruning.poll(catalog.seen(), near).await;
-            problems.extend(pruned.err().map(|error| format!("{error:#}")));
+            if let Err(error) = pruned {
+                let why = format!("{error:#}");
+                self.repository_pruning.progress.held_up(&why);
+                problems.push(why);
+            }
             for why in problems {
                 tracing::warn!(event = events::BACKUP_KEPT, "{why}");
             }
@@ -484,6 +519,7 @@ impl BackupScheduler {
 
     /// Logs a wait reason if it is new. Rate-limited, because a reason may contain a changing duration.
     fn log_wait(&mut self, what: String) {
+        self.backup_progress.held_up(&what);
         if self.wait_reason.is_news(what.clone()) {
             tracing::info!(event = events::BACKUP_WAITS, "{what}");
         }
@@ -553,6 +589,19 @@ impl LeaderJob for BackupScheduler {
         }
         self.publish_status();
         self.next()
+    }
+
+    fn due(&self) -> Vec<Due> {
+        // A backup waits this long for its uploads before it finishes. Pruning follows each backup.
+        let cycle = self.settings.kept.interval.length() + FINISH_WITHIN / 2;
+        let backup = self.backup_progress.due("the next backup");
+        let retention = self.retention_progress.due("deleting expired backups");
+        // One backup may be missed, and one pass of retention may fail.
+        vec![
+            backup.every(cycle + self.settings.kept.interval.length()),
+            retention.every(cycle * 3),
+            self.repository_pruning.due(cycle),
+        ]
     }
 
     fn end(&mut self) {

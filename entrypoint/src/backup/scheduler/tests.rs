@@ -15,6 +15,7 @@ use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::tests::{Bench, LONG, bench, sample};
+use crate::runtime::leader::LeaderJob as _;
 
 const STOP_LEAVES: Duration = Duration::from_secs(100);
 
@@ -134,6 +135,17 @@ async fn a_cluster_warns_about_its_final_backup_after_three_slow_backups_in_a_ro
         warned,
         [false, false, false, false, false, true, true, false]
     );
+}
+
+#[tokio::test]
+async fn a_finished_backup_is_progress_and_clears_the_reason() {
+    let mut fixture = fixture();
+    let scheduler = &mut fixture.scheduler;
+    scheduler.log_wait("the store is full".to_owned());
+    scheduler.record_finished(&sample::manifest(), 1);
+    let due = scheduler.due().remove(0);
+    let due = due.at("backup", Instant::now());
+    assert!(due.idle.is_some() && due.reason.is_empty(), "{due:?}");
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ fn result(value: Value) -> Json<Value> {
 }
 
 /// A mock Qdrant that is the Raft leader.
-async fn qdrant(counts: Counts, keys: Keys) -> Client {
+pub(super) async fn qdrant(counts: Counts, keys: Keys) -> Client {
     let cluster = || async {
         result(json!({
             "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
@@ -79,7 +79,9 @@ async fn qdrant(counts: Counts, keys: Keys) -> Client {
         result(json!(true))
     };
     let key = get(read).put(write).delete(delete);
+    let version = || async { result(json!({"app": {"version": "1.19.0"}})) };
     let router = Router::new()
+        .route("/telemetry", get(version))
         .route("/cluster", get(cluster))
         .route("/cluster/metadata/keys/{key}", key)
         .route("/collections", get(list))

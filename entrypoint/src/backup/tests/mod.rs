@@ -17,6 +17,7 @@ mod records;
 mod repository;
 mod s3;
 pub(crate) mod sample;
+mod stalls;
 mod verifying;
 
 use std::fs;

@@ -42,7 +42,7 @@ use super::worker::BackupCall;
 use crate::config::{Config, Period};
 use crate::events;
 use crate::log::chain;
-use crate::runtime::leader::{self, Leadership};
+use crate::runtime::leader::{JobDriver, Leadership};
 use crate::runtime::status::SharedStatus;
 
 /// Owns the verification scheduler and worker. Dropping it stops both.
@@ -69,6 +69,7 @@ pub(crate) struct Parts {
 pub(crate) fn start(
     config: &Config,
     parts: Parts,
+    driver: &JobDriver,
     leadership: Leadership,
     orders: channel::Receiver<Option<VerificationOrder>>,
 ) -> Option<Verification> {
@@ -90,7 +91,7 @@ pub(crate) fn start(
         parts.backup_store.clone(),
         parts.shared_status.clone(),
     );
-    let scheduler = leader::spawn(&leadership.clone(), move || {
+    let scheduler = driver.spawn("verification", move || {
         VerificationScheduler::new(
             pace,
             client.clone(),

@@ -27,7 +27,8 @@ use crate::backup::announced_wait::AnnouncedWait;
 use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::backup::{BackupStore, cluster_view, now, restore_request};
 use crate::events;
-use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
+use crate::runtime::due::Progress;
+use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::{SharedStatus, VerificationStatus};
 
@@ -61,6 +62,8 @@ pub(crate) struct VerificationScheduler {
     test_restores: TestRestores,
     read_failures: ReadFailures,
     wait_reason: AnnouncedWait,
+    /// Advanced by a verification with any result, and whenever there is nothing to verify.
+    progress: Progress,
 }
 
 /// The ID of this cluster's store, and the running Qdrant version.
@@ -87,6 +90,12 @@ struct Assignment {
     started: bool,
 }
 
+impl Assignment {
+    fn timeout(&self) -> Duration {
+        BASE_TIMEOUT + Duration::from_secs(self.bytes / BYTES_PER_SECOND)
+    }
+}
+
 impl VerificationScheduler {
     /// Creates the scheduler. `client` is the client for the local Qdrant.
     pub(crate) fn new(
@@ -111,6 +120,7 @@ impl VerificationScheduler {
             test_restores: TestRestores::default(),
             read_failures: ReadFailures::default(),
             wait_reason: AnnouncedWait::default(),
+            progress: Progress::default(),
         }
     }
 
@@ -153,6 +163,7 @@ impl VerificationScheduler {
                 !std::mem::take(&mut shared_status.status.verification.attention).is_empty()
             });
             self.idle_since = Instant::now();
+            self.progress.advance();
             return Ok(());
         }
         let identity = self.identity().await?;
@@ -203,6 +214,10 @@ impl VerificationScheduler {
                 );
             }
             self.idle_since = Instant::now();
+            // A verification that waits for its retry is still due.
+            if self.tried.is_empty() {
+                self.progress.advance();
+            }
             return Ok(());
         };
         pause::ensure_none(&self.client).await?;
@@ -271,7 +286,7 @@ impl VerificationScheduler {
         let answer = details.verification.answer.as_ref();
         let answer = answer.filter(|answer| answer.order == assignment.order);
         let progress = answer.map(|answer| answer.stands.clone());
-        let timeout = BASE_TIMEOUT + Duration::from_secs(assignment.bytes / BYTES_PER_SECOND);
+        let timeout = assignment.timeout();
         match progress {
             Some(VerificationProgress::Recorded) => {
                 let backup = assignment.order.work.backup();
@@ -280,6 +295,7 @@ impl VerificationScheduler {
                 }
                 self.assignment = None;
                 self.idle_since = Instant::now();
+                self.progress.advance();
                 let identity = self.identity().await?;
                 self.backups
                     .reload_one(identity.reader(&self.backup_store), backup)
@@ -347,6 +363,7 @@ impl VerificationScheduler {
 
     /// Logs why verification is waiting, if the reason has changed. Rate-limited.
     fn log_wait(&mut self, what: String) {
+        self.progress.held_up(&what);
         if self.wait_reason.is_news(what.clone()) {
             tracing::info!(event = events::VERIFICATION_WAITS, "{what}");
         }
@@ -407,6 +424,14 @@ impl LeaderJob for VerificationScheduler {
         }
         self.publish_order();
         self.next()
+    }
+
+    fn due(&self) -> Vec<Due> {
+        // Allow for one attempt without a result, and for the running attempt, which reports nothing until it ends.
+        let retry = self.pace.between.saturating_add(self.pace.tried_again);
+        let attempt = self.assignment.as_ref().map(Assignment::timeout);
+        let due = self.progress.due("the next verification");
+        vec![due.every(retry).every(attempt.unwrap_or_default())]
     }
 
     fn end(&mut self) {

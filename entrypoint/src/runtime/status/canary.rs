@@ -59,29 +59,6 @@ impl StepName {
 }
 
 impl Outcome {
-    /// The result when the canary cannot run, because an earlier run's collection cannot be deleted.
-    pub fn leftover(why: String, before: Option<&Self>) -> Self {
-        let step = Step {
-            name: StepName::Delete,
-            seconds: 0.0,
-            problems: vec![why],
-        };
-        Self {
-            at: Timestamp::now(),
-            seconds: 0.0,
-            nodes: 0,
-            steps: vec![step],
-            failed_in_a_row: before.map_or(0, |it| it.failed_in_a_row).saturating_add(1),
-        }
-    }
-
-    /// Whether this result came from [`Self::leftover`]. Every real run starts with the create step.
-    pub fn is_leftover(&self) -> bool {
-        self.steps
-            .first()
-            .is_some_and(|step| step.name == StepName::Delete)
-    }
-
     /// Whether every step succeeded on every node.
     pub fn succeeded(&self) -> bool {
         self.problems().next().is_none()
@@ -95,18 +72,5 @@ impl Outcome {
                 .iter()
                 .map(move |problem| format!("{name}: {problem}"))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_undeletable_leftover_counts_as_consecutive_failures() {
-        let first = Outcome::leftover("it is not deleted".to_owned(), None);
-        let second = Outcome::leftover("it is not deleted".to_owned(), Some(&first));
-        assert!(second.is_leftover() && !second.succeeded());
-        assert_eq!(second.failed_in_a_row, 2);
     }
 }

@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum time that a prune waits for a gap between backups. If backups run back to back, no gap ever comes.
-const MAX_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
+pub const MAX_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
 
 /// Whether to postpone a prune that has been due for `waited`, because a manual backup is requested or the next
 /// scheduled backup starts within a quarter of the interval.

@@ -1,0 +1,79 @@
+//! How a leader job describes the work that it is expected to advance.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use planner::alarms::stalls::{DueWork, LIMIT};
+
+/// A piece of work that raises `job_stalled` if it makes no progress.
+#[derive(Clone, Debug)]
+pub(crate) struct Due {
+    work: String,
+    advanced: Option<Instant>,
+    limit: Duration,
+    reason: String,
+}
+
+impl Due {
+    /// `work` identifies the work within its job. `advanced` is when it last made progress, or `None` if the job has
+    /// seen none: the start of a term is not progress. `reason` is what last held it up, and may be empty.
+    pub(crate) fn new(work: impl Display, advanced: Option<Instant>, reason: impl Display) -> Self {
+        Self {
+            work: work.to_string(),
+            advanced,
+            limit: LIMIT,
+            reason: reason.to_string(),
+        }
+    }
+
+    /// Extends the limit by the time that healthy work takes from one progress to the next.
+    pub(crate) fn every(mut self, interval: Duration) -> Self {
+        self.limit = self.limit.saturating_add(interval);
+        self
+    }
+
+    /// Removes the limit's allowance, for work that is known never to advance.
+    pub(super) fn at_once(mut self) -> Self {
+        self.limit = Duration::ZERO;
+        self
+    }
+
+    /// The planner's view of this work at `now`.
+    pub(crate) fn at(&self, job: &'static str, now: Instant) -> DueWork<'_> {
+        DueWork {
+            job,
+            work: &self.work,
+            idle: self.advanced.map(|at| now.saturating_duration_since(at)),
+            limit: self.limit,
+            reason: &self.reason,
+        }
+    }
+}
+
+/// When a piece of work last made progress, and what has held it up since.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress {
+    advanced: Option<Instant>,
+    reason: String,
+}
+
+impl Progress {
+    /// Records that the work has made progress, or that there is nothing to do.
+    pub(crate) fn advance(&mut self) {
+        self.advanced = Some(Instant::now());
+        self.reason.clear();
+    }
+
+    /// Records earlier progress, such as that of another leader.
+    pub(crate) fn advanced_ago(&mut self, age: Duration) {
+        self.advanced = self.advanced.max(Instant::now().checked_sub(age));
+    }
+
+    pub(crate) fn held_up(&mut self, reason: impl Display) {
+        self.reason = reason.to_string();
+    }
+
+    pub(crate) fn due(&self, work: &str) -> Due {
+        Due::new(work, self.advanced, &self.reason)
+    }
+}
