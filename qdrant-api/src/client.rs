@@ -9,12 +9,9 @@ use serde::de::DeserializeOwned;
 
 use crate::answer;
 use crate::error::ErrorKind;
-use crate::request::Request;
+use crate::request::{BODY_LIMIT, Request};
 use crate::wire::{self, Broken, Connections, Tls, Wire};
 use crate::{ApiKey, BaseUrl, Error};
-
-/// The maximum size of a buffered response body, in bytes.
-const BODY_LIMIT: usize = 8 * 1024 * 1024;
 
 /// How long an idle connection is kept. It is shorter than the 5 s after which Qdrant closes idle connections (the
 /// actix-web default), so that no request uses a connection that is about to be closed.
@@ -211,7 +208,7 @@ impl Client {
             }
             let mut body = Vec::new();
             // The status code determines the error, so a failure to read the body does not matter.
-            let _ended = read_into(&mut body, &mut answer).await;
+            let _ended = read_into(&mut body, &mut answer, BODY_LIMIT).await;
             Err(answer::refusal(code, &body))
         };
         match begun.await {
@@ -240,6 +237,9 @@ impl Client {
         if let Some(key) = self.api_key.as_ref().filter(|_| !request.keyless) {
             message = message.header("api-key", key.header());
         }
+        if let Some(flag) = request.flag {
+            message = message.header(flag, "1");
+        }
         if request.body.is_some() {
             message = message.header(header::CONTENT_TYPE, content);
         }
@@ -251,6 +251,7 @@ impl Client {
     async fn exchange(&self, request: Request) -> Result<(u16, Vec<u8>), ErrorKind> {
         let request = request.checked()?;
         let longest = self.timeout.saturating_add(request.extra_time);
+        let limit = request.limit;
         let answer = self.ask_for(request, longest).await;
         let mut answer = answer.map_err(unreachable)?;
         let code = answer.code();
@@ -260,7 +261,7 @@ impl Client {
             return Err(ErrorKind::Status { code, message });
         }
         let mut body = Vec::new();
-        let read = read_into(&mut body, &mut answer).await;
+        let read = read_into(&mut body, &mut answer, limit).await;
         if !(200..300).contains(&code) {
             // The status code determines the error, so a failure to read the body does not matter.
             return Err(answer::refusal(code, &body));
@@ -295,15 +296,16 @@ fn unreachable(source: Broken) -> ErrorKind {
 }
 
 /// Reads a body in chunks, so that a server cannot make this process buffer more than the limit.
-async fn read_into(body: &mut Vec<u8>, answer: &mut wire::Answer) -> Result<(), ErrorKind> {
+async fn read_into(
+    body: &mut Vec<u8>,
+    answer: &mut wire::Answer,
+    limit: usize,
+) -> Result<(), ErrorKind> {
     let code = answer.code();
     loop {
         match answer.piece().await {
-            Ok(Some(piece)) if body.len().saturating_add(piece.len()) > BODY_LIMIT => {
-                return Err(ErrorKind::TooLarge {
-                    code,
-                    limit: BODY_LIMIT,
-                });
+            Ok(Some(piece)) if body.len().saturating_add(piece.len()) > limit => {
+                return Err(ErrorKind::TooLarge { code, limit });
             }
             Ok(Some(piece)) => body.extend_from_slice(&piece),
             Ok(None) => return Ok(()),

@@ -34,6 +34,7 @@ mod sizes;
 mod snapshots;
 mod traffic;
 mod url;
+mod whole_points;
 pub mod wire;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads a replica's *recovery point*: the newest tick that it has seen from each writer, from which Qdrant determines
+//! Reads and advances a replica's *recovery point*: the newest tick that it has seen from each writer, from which Qdrant determines
 //! the writes that a replica is missing. No released REST route exposes it, so this uses the internal gRPC port
 //! (lib/api/src/grpc/proto/collections_internal_service.proto).
 
@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::grpc::messages::{GetShardRecoveryPointRequest, GetShardRecoveryPointResponse};
+use crate::grpc;
+use crate::grpc::messages::{self, GetShardRecoveryPointRequest, GetShardRecoveryPointResponse};
 
 /// The newest tick of each clock, by (peer id, clock id). A writing peer has one clock for each concurrent write.
 pub type RecoveryPoint = BTreeMap<(u64, u32), u64>;
@@ -27,7 +28,35 @@ impl Client {
             collection_name: collection.to_owned(),
             shard_id,
         };
-        self.call(method, &request, clocks).await
+        self.call(grpc::request(method, &request), clocks).await
+    }
+
+    /// Advances these clocks of this node's replica, as if it had received their writes. No clock moves backward. The
+    /// client must be [for the internal port](Client::at).
+    ///
+    /// # Errors
+    /// As [`Client::recovery_point`].
+    pub async fn advance_clocks(
+        &self,
+        collection: &str,
+        shard_id: u32,
+        ticks: &RecoveryPoint,
+    ) -> Result<(), Error> {
+        let method = ["qdrant.CollectionsInternal", "UpdateShardCutoffPoint"];
+        let tag = |(&(peer_id, clock_id), &clock_tick)| messages::RecoveryPointClockTag {
+            peer_id,
+            clock_id,
+            clock_tick,
+        };
+        let request = messages::UpdateShardCutoffPointRequest {
+            collection_name: collection.to_owned(),
+            shard_id,
+            cutoff: Some(messages::RecoveryPoint {
+                clocks: ticks.iter().map(tag).collect(),
+            }),
+        };
+        let done = |response: messages::CollectionOperationResponse| response.result.then_some(());
+        self.call(grpc::request(method, &request), done).await
     }
 }
 

@@ -9,9 +9,12 @@ use std::num::NonZeroU32;
 use prost::Message;
 
 use crate::grpc::messages::{self, ALL};
-use crate::{Client, Error, PointId, WholePoint};
+use crate::request::Request;
+use crate::{Client, Error, PointId, WholePoint, grpc};
 
 const POINTS: &str = "qdrant.PointsInternal";
+/// With this header, a Qdrant with the patch `raw-points` returns vectors as it stores them. Others ignore it.
+const RAW_VECTORS: &str = "x-raw-vectors";
 
 /// Consecutive points of one replica, with payloads and vectors.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,6 +40,9 @@ pub struct UpdateQueue {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPoints {
     present: Vec<messages::PointStruct>,
+    /// The same points as Qdrant stores them, instead of `present`. They are written bit for bit, whatever strict mode
+    /// allows.
+    raw: Vec<messages::PointStructRaw>,
     /// The points that the replica did not hold.
     absent: Vec<messages::PointId>,
 }
@@ -61,7 +67,8 @@ impl Client {
             with_payload: ALL,
             with_vectors: ALL,
         };
-        self.call([POINTS, "Scroll"], &for_shard(shard, &request), page)
+        let request = grpc::request([POINTS, "Scroll"], &for_shard(shard, &request));
+        self.call(request.for_points(limit.get() as usize), page)
             .await
     }
 
@@ -81,7 +88,8 @@ impl Client {
                 deferred_points: queue.deferred_points,
             })
         };
-        self.call(method, &for_shard(shard, &request), read).await
+        let request = grpc::request(method, &for_shard(shard, &request));
+        self.call(request, read).await
     }
 
     /// Reads these points from this node's replica, for [`Client::overwrite_points`].
@@ -94,15 +102,26 @@ impl Client {
         shard: u32,
         ids: &[PointId],
     ) -> Result<StoredPoints, Error> {
-        let request = messages::GetPoints {
-            collection_name: collection.to_owned(),
-            ids: ids.iter().map(messages::PointId::new).collect(),
-            with_payload: ALL,
-            with_vectors: ALL,
-        };
-        let read = |response| stored(response, request.ids.clone());
-        self.call([POINTS, "Get"], &for_shard(shard, &request), read)
+        let read = |response| stored(response, ids.iter().map(messages::PointId::new).collect());
+        self.call(get(collection, shard, ids).flag(RAW_VECTORS), read)
             .await
+    }
+
+    /// Reads these points from this node's replica, omitting those that do not exist.
+    ///
+    /// # Errors
+    /// [`Error`]; also when the node holds no replica of the shard.
+    pub async fn replica_points(
+        &self,
+        collection: &str,
+        shard: u32,
+        ids: &[PointId],
+    ) -> Result<Vec<WholePoint>, Error> {
+        let read = |response: messages::DecodedGetResponse| {
+            let points = response.result.into_iter();
+            points.map(messages::RetrievedPoint::into_rest).collect()
+        };
+        self.call(get(collection, shard, ids), read).await
     }
 
     /// Overwrites these points on this node's replica with the values that were read, and deletes those that the source
@@ -120,13 +139,17 @@ impl Client {
         let completed = |response: messages::PointsOperationResponseInternal| {
             (response.result?.status == messages::COMPLETED).then_some(())
         };
-        if !points.present.is_empty() {
+        if !points.present.is_empty() || !points.raw.is_empty() {
             let request = messages::UpsertPoints {
                 collection_name: collection.to_owned(),
                 wait: true,
                 points: points.present.clone(),
             };
-            self.call([POINTS, "Upsert"], &for_shard(shard, &request), completed)
+            let request = messages::ForShard {
+                raw_points: points.raw.clone(),
+                ..for_shard(shard, &request)
+            };
+            self.call(grpc::request([POINTS, "Upsert"], &request), completed)
                 .await?;
         }
         if !points.absent.is_empty() {
@@ -138,7 +161,8 @@ impl Client {
                     points: Some(messages::PointsIdsList { ids }),
                 }),
             };
-            self.call([POINTS, "Delete"], &for_shard(shard, &request), completed)
+            let request = for_shard(shard, &request);
+            self.call(grpc::request([POINTS, "Delete"], &request), completed)
                 .await?;
         }
         Ok(())
@@ -149,7 +173,18 @@ fn for_shard(shard: u32, request: &impl Message) -> messages::ForShard {
     messages::ForShard {
         request: request.encode_to_vec(),
         shard_id: Some(shard),
+        raw_points: Vec::new(),
     }
+}
+
+fn get(collection: &str, shard: u32, ids: &[PointId]) -> Request {
+    let request = messages::GetPoints {
+        collection_name: collection.to_owned(),
+        ids: ids.iter().map(messages::PointId::new).collect(),
+        with_payload: ALL,
+        with_vectors: ALL,
+    };
+    grpc::request([POINTS, "Get"], &for_shard(shard, &request)).for_points(ids.len())
 }
 
 fn page(response: messages::ScrollResponse) -> Option<ReplicaPage> {
@@ -186,5 +221,30 @@ fn stored(
             vectors: point.vectors.unwrap_or_else(|| no_vectors.encode_to_vec()),
         });
     }
-    Some(StoredPoints { present, absent })
+    let raw: Option<Vec<_>> = present.iter().map(as_raw).collect();
+    // Points without any vector do not show whether Qdrant supports raw points.
+    let raw = raw.filter(|raw| raw.iter().any(|point| !point.vectors.is_empty()));
+    if raw.is_some() {
+        present.clear();
+    }
+    Some(StoredPoints {
+        present,
+        raw: raw.unwrap_or_default(),
+        absent,
+    })
+}
+
+/// Returns `None` unless all vectors of the point are stored bytes.
+fn as_raw(point: &messages::PointStruct) -> Option<messages::PointStructRaw> {
+    let named = messages::VectorsOutput::decode(point.vectors.as_slice()).ok()?;
+    let vectors = named.vectors?.vectors.into_iter().map(|(name, output)| {
+        let bytes = output.indices.filter(|_| output.vector.is_none())?.data;
+        let bytes = bytes.into_iter().map(|byte| u8::try_from(byte).ok());
+        Some((name, bytes.collect::<Option<_>>()?))
+    });
+    Some(messages::PointStructRaw {
+        id: point.id.clone(),
+        vectors: vectors.collect::<Option<_>>()?,
+        payload: point.payload.clone(),
+    })
 }

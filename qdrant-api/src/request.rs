@@ -7,6 +7,13 @@ use serde::Serialize;
 
 use crate::error::ErrorKind;
 
+/// The maximum size of a buffered response body, in bytes.
+pub(crate) const BODY_LIMIT: usize = 8 * 1024 * 1024;
+
+/// The same for several points. It exceeds the 32 MiB that Qdrant accepts over REST by default, so that one large point
+/// does not make the caller read its page again and again in smaller parts.
+const POINTS_LIMIT: usize = 40 * 1024 * 1024;
+
 /// A request that is not yet bound to a node.
 pub(crate) struct Request {
     pub(crate) method: http::Method,
@@ -18,6 +25,10 @@ pub(crate) struct Request {
     /// Added to the client's timeout for this request.
     pub(crate) extra_time: Duration,
     pub(crate) keyless: bool,
+    /// The name of a header whose presence selects a behavior of our patches.
+    pub(crate) flag: Option<&'static str>,
+    /// The maximum size of the response body, in bytes.
+    pub(crate) limit: usize,
     /// Send the request as gRPC over HTTP/2.
     pub(crate) grpc: bool,
     /// An error from building the request, which prevents it from being sent.
@@ -48,6 +59,8 @@ impl Request {
             body: None,
             extra_time: Duration::ZERO,
             keyless: false,
+            flag: None,
+            limit: BODY_LIMIT,
             grpc: false,
             invalid,
         }
@@ -94,6 +107,19 @@ impl Request {
     /// Extends the client's timeout for this request by `time`.
     pub(crate) fn extra_time(mut self, time: Duration) -> Self {
         self.extra_time = time;
+        self
+    }
+
+    /// Sends this header.
+    pub(crate) fn flag(mut self, header: &'static str) -> Self {
+        self.flag = Some(header);
+        self
+    }
+
+    /// Declares how many points the response holds at most. A single point may have any size that Qdrant has accepted,
+    /// because the caller cannot ask for less.
+    pub(crate) fn for_points(mut self, count: usize) -> Self {
+        self.limit = if count <= 1 { usize::MAX } else { POINTS_LIMIT };
         self
     }
 

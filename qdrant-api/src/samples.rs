@@ -7,7 +7,7 @@
 use std::num::NonZeroU32;
 
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::points::Page;
@@ -15,7 +15,7 @@ use crate::request::Request;
 use crate::{Client, Error, PointId, ShardKey};
 
 /// A point with its payload and vectors.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WholePoint {
     /// The point's id.
     pub id: PointId,

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
 /// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
-const EFFECTS_IF_MISSING: [(&str, &str); 19] = [
+const EFFECTS_IF_MISSING: [(&str, &str); 20] = [
     (
         "no-accidental-founder",
         "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
@@ -99,6 +99,10 @@ const EFFECTS_IF_MISSING: [(&str, &str); 19] = [
     (
         "internal-access",
         "before Qdrant 1.19.2, a client with a read-only key can change any data if it can reach port 6335",
+    ),
+    (
+        "raw-points",
+        "a repaired vector can differ from its source by rounding or quantization, and strict mode can reject the repair",
     ),
 ];
 

@@ -13,6 +13,9 @@ pub(crate) struct ForShard {
     pub request: Vec<u8>,
     #[prost(uint32, optional, tag = "2")]
     pub shard_id: Option<u32>,
+    /// Only in an upsert, where they replace the request's points.
+    #[prost(message, repeated, tag = "5")]
+    pub raw_points: Vec<PointStructRaw>,
 }
 
 #[derive(Message)]
@@ -27,6 +30,22 @@ pub(crate) struct GetShardRecoveryPointRequest {
 pub(crate) struct GetShardRecoveryPointResponse {
     #[prost(message, optional, tag = "1")]
     pub recovery_point: Option<RecoveryPoint>,
+}
+
+#[derive(Message)]
+pub(crate) struct UpdateShardCutoffPointRequest {
+    #[prost(string, tag = "1")]
+    pub collection_name: String,
+    #[prost(uint32, tag = "2")]
+    pub shard_id: u32,
+    #[prost(message, optional, tag = "3")]
+    pub cutoff: Option<RecoveryPoint>,
+}
+
+#[derive(Message)]
+pub(crate) struct CollectionOperationResponse {
+    #[prost(bool, tag = "1")]
+    pub result: bool,
 }
 
 #[derive(Message)]
@@ -120,6 +139,13 @@ pub(crate) struct GetResponse {
     pub result: Vec<UndecodedPoint>,
 }
 
+/// A `GetResponse` whose points are decoded.
+#[derive(Message)]
+pub(crate) struct DecodedGetResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub result: Vec<RetrievedPoint>,
+}
+
 /// A `RetrievedPoint` whose payload and vectors stay encoded.
 #[derive(Message)]
 pub(crate) struct UndecodedPoint {
@@ -140,6 +166,17 @@ pub(crate) struct PointStruct {
     /// Qdrant's `Vectors` message, which has the same encoding as [`VectorsOutput`].
     #[prost(bytes, tag = "4")]
     pub vectors: Vec<u8>,
+}
+
+/// A point whose vectors are the bytes that Qdrant stores.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct PointStructRaw {
+    #[prost(message, optional, tag = "1")]
+    pub id: Option<PointId>,
+    #[prost(btree_map = "string, bytes", tag = "2")]
+    pub vectors: BTreeMap<String, Vec<u8>>,
+    #[prost(bytes, repeated, tag = "3")]
+    pub payload: Vec<Vec<u8>>,
 }
 
 #[derive(Message)]
@@ -225,8 +262,17 @@ pub(crate) struct NamedVectorsOutput {
 
 #[derive(PartialEq, Message)]
 pub(crate) struct VectorOutput {
+    /// With the patch `raw-points`: the stored bytes, if `vector` is not set.
+    #[prost(message, optional, tag = "2")]
+    pub indices: Option<SparseIndices>,
     #[prost(oneof = "Vector", tags = "101, 102, 103")]
     pub vector: Option<Vector>,
+}
+
+#[derive(PartialEq, Message)]
+pub(crate) struct SparseIndices {
+    #[prost(uint32, repeated, tag = "1")]
+    pub data: Vec<u32>,
 }
 
 #[derive(PartialEq, Oneof)]

@@ -9,15 +9,18 @@ use prost::Message;
 use crate::request::Request;
 use crate::{Client, Error, ErrorKind};
 
+/// A call of `[service, method]`.
+pub(crate) fn request(method: [&str; 2], message: &impl Message) -> Request {
+    Request::new(Method::POST, &method).grpc(&message.encode_to_vec())
+}
+
 impl Client {
-    /// Calls `[service, method]`. `read` returns `None` if the response is missing a required field.
+    /// Sends a gRPC request. `read` returns `None` if the response is missing a required field.
     pub(crate) async fn call<R: Message + Default, T>(
         &self,
-        method: [&str; 2],
-        request: &impl Message,
+        request: Request,
         read: impl FnOnce(R) -> Option<T>,
     ) -> Result<T, Error> {
-        let request = Request::new(Method::POST, &method).grpc(&request.encode_to_vec());
         let response = self.send(request).await?;
         let result = decode(&response.body).and_then(read);
         result.ok_or_else(|| response.asked.failed(ErrorKind::NotTheMessage))

@@ -12,7 +12,7 @@ pub fn client(node: &Node, port: u16) -> Client {
     Client::new(base, None, s(10)).unwrap()
 }
 
-async fn content(node: &Node) -> Vec<WholePoint> {
+pub async fn content(node: &Node) -> Vec<WholePoint> {
     let limit = NonZeroU32::new(10).unwrap();
     client(node, 6335)
         .scroll_replica("c", 0, None, limit)
@@ -66,6 +66,28 @@ async fn an_overwrite_changes_one_replica_and_no_clock(lab: Lab) {
     assert!(target.update_queue("c", 1).await.is_err());
 }
 
+async fn a_single_point_of_any_size_is_read_and_overwritten(lab: Lab) {
+    let node = lab.founder().await;
+    let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 1});
+    node.put("/collections/c?timeout=10", config).await.result();
+    let point = json!({"id": 5, "vector": [1.0], "payload": {"file": "x".repeat(9 << 20)}});
+    let write = node.put(
+        "/collections/c/points?wait=true",
+        json!({"points": [point]}),
+    );
+    write.await.result();
+    let (client, ids) = (client(&node, 6335), [5.into()]);
+    let (stored, expected) = (
+        client.stored_points("c", 0, &ids).await.unwrap(),
+        client.replica_points("c", 0, &ids).await.unwrap(),
+    );
+    node.write(5..6).await;
+    client.overwrite_points("c", 0, &stored).await.unwrap();
+    let page = client.scroll_replica("c", 0, None, NonZeroU32::MIN).await;
+    let points = page.unwrap().points;
+    assert!(points == expected && points[0].payload == point["payload"]);
+}
+
 async fn strict_mode_does_not_limit_the_page_of_a_replica(lab: Lab) {
     let node = lab.founder().await;
     let strict = json!({"enabled": true, "max_query_limit": 2});
@@ -108,6 +130,7 @@ async fn a_page_holds_the_points_as_rest_shows_them(lab: Lab) {
 
 crate::behaviours!(
     an_overwrite_changes_one_replica_and_no_clock,
+    a_single_point_of_any_size_is_read_and_overwritten,
     strict_mode_does_not_limit_the_page_of_a_replica,
     a_page_holds_the_points_as_rest_shows_them
 );

@@ -141,7 +141,25 @@ async fn an_incomplete_replica_is_replaced(lab: Lab) {
     until_equal(&nodes).await;
 }
 
+/// Advancing a clock changes no other replica, never moves it backward, and does not make later writes fail.
+async fn the_clocks_of_one_replica_can_be_advanced(lab: Lab) {
+    let nodes = lab.cluster(2).await;
+    nodes[0].create(1, 2, 10).await;
+    nodes[0].write(0..10).await;
+    let before = until_equal(&nodes).await;
+    let mut ticks: RecoveryPoint = before.keys().map(|clock| (*clock, 0)).collect();
+    ticks.insert((77, 0), 5);
+    let client = crate::one_replica::client(&nodes[1], 6335);
+    client.advance_clocks("c", 0, &ticks).await.unwrap();
+    ticks.extend(before.clone());
+    assert_eq!(seen(&nodes[1]).await.unwrap(), ticks);
+    assert_eq!(seen(&nodes[0]).await.unwrap(), before);
+    nodes[0].write(10..20).await;
+    assert_eq!(nodes[1].local_points().await.unwrap(), 20);
+}
+
 crate::behaviours!(
+    the_clocks_of_one_replica_can_be_advanced,
     equal_replicas_have_equal_recovery_points,
     an_incomplete_replica_is_replaced
 );

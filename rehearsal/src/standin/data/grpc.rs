@@ -39,6 +39,11 @@ pub(crate) async fn call(
             .collect();
         return Ok(bytes(1, &clocks));
     }
+    if (service, method) == ("qdrant.CollectionsInternal", "UpdateShardCutoffPoint") {
+        let (collection, shard_id, ticks) = decode_cutoff(message).ok_or_else(invalid)?;
+        node.shards.advance(&collection, shard_id, &ticks)?;
+        return Ok(number(1, 1));
+    }
     let ((collection, shard_id), request) = unwrap(message).ok_or_else(invalid)?;
     let points = match (service, method) {
         // The stand-in applies a write before it acknowledges it, so its update queue is empty.
@@ -120,6 +125,17 @@ fn unwrap(message: &[u8]) -> Option<((String, u32), Fields<'_>)> {
 fn replica(with_collection: &Fields<'_>, with_shard: &Fields<'_>) -> Option<(String, u32)> {
     let shard_id = with_shard.number(2).unwrap_or(0).try_into().ok()?;
     Some((with_collection.text(1)?, shard_id))
+}
+
+fn decode_cutoff(message: &[u8]) -> Option<(String, u32, Ticks)> {
+    let request = Fields::of(message)?;
+    let (collection, shard_id) = replica(&request, &request)?;
+    let tick = |clock| {
+        let clock = Fields::of(clock)?;
+        Some((clock.number(1)?, clock.number(3).unwrap_or(0)))
+    };
+    let ticks: Option<Ticks> = request.nested(3)?.all(1).map(tick).collect();
+    Some((collection, shard_id, ticks?))
 }
 
 fn ids(message: &Fields<'_>, field: u64) -> Option<Vec<PointId>> {

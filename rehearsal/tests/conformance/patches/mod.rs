@@ -14,6 +14,7 @@ mod fresh_reads;
 mod grpc;
 mod ordering;
 mod peers;
+mod raw_points;
 mod responsiveness;
 mod snapshot_content;
 mod snapshot_files;
