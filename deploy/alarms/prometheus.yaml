@@ -353,7 +353,7 @@ groups:
         annotations:
           summary: "The Active replicas of a shard differ in their logical clocks or points."
           description: "Reads return different results depending on the node."
-          action: "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md)."
+          action: "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points` (docs/runbook.md)."
           runbook: docs/runbook.md#copies_diverged
       - alert: QdrantRepairBlind
         expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"

@@ -810,7 +810,7 @@ Resources:
     Properties:
       ListenerArn: !Ref Listener
       Priority: 5
-      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/restores, /v1/verifications, /v1/pause, /v1/canary]}}]
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/restores, /v1/verifications, /v1/pause, /v1/canary, /v1/saved-points]}}]
       Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
 
   # Ready tasks answer if there are any. Otherwise the load balancer fails open and uses all tasks.

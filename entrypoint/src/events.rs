@@ -69,11 +69,13 @@ events! {
     REPAIR_REFUSED = "heal.refused": "The controller skipped a change because its final precondition check failed.";
     REPAIR_FAILED = "heal.failed": "Qdrant rejected a change or did not respond. The controller retries later.";
     DIVERGENCE_SUSPECT = "divergence.suspect": "The logical clocks of an Active replica lag behind those of the other \
-        replicas. The comparison will be repeated.";
+        replicas. Their content is compared next.";
     DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their logical clocks or points. The controller \
-        repairs a replica that lags or disagrees with the majority; points with no majority value need an operator.";
+        overwrites the points on which independent replicas outvote another; points without a majority need an operator.";
     DIVERGENCE_REWRITTEN = "divergence.rewritten": "Points on which a replica disagreed with the majority were \
         overwritten with the majority's values.";
+    DIVERGENCE_SAVED = "divergence.saved": "One replica's values were saved in the store, because they are about to be \
+        overwritten or have no majority. `entrypoint saved-points list` shows them.";
     DIVERGENCE_OVER = "divergence.over": "The replicas no longer differ.";
     WANTED = "service.wanted": "The ECS service's desired revision or task count changed.";
     WANTED_UNKNOWN = "service.unknown": "The desired revision and task count are unknown, because the ECS API is disabled or failing.";

@@ -35,6 +35,7 @@ use crate::platform::identity::Identity;
 use crate::platform::tls::Tls;
 use crate::qdrant::process::{Reaper, StopBudget, passthrough};
 use crate::qdrant::{self, Qdrant};
+use crate::repair::saved_points::SavedPoints;
 use crate::store::records::StoreRecords;
 use crate::store::{self, StoreHandle};
 use crate::task::Observer;
@@ -157,6 +158,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let place = store::open(&config.store, &config.aws).context("cannot set up the store")?;
     let backup_store = BackupStore::of(&config, Arc::clone(&place));
     let changes = ChangeLog::new(Arc::clone(&place), config.store_timeout);
+    let saved_points = SavedPoints::new(Arc::clone(&place), backup_store.cipher());
     let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
     let mut store_records = StoreRecords::new(store, identity.task.as_str().into());
@@ -207,6 +209,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         wakefulness,
         backup_store,
         restore_sources: sources.clone(),
+        saved_points: saved_points.clone(),
     });
     let keys = [&config.qdrant.api_key, &config.qdrant.alt_api_key];
     let keys = keys.into_iter().flatten().cloned().collect();
@@ -229,6 +232,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
             read_only_key: config.qdrant.read_only_api_key.clone(),
             jwt_rbac: config.qdrant.jwt_rbac,
             changes,
+            saved_points,
             canary,
             qdrant: QdrantMetrics::new(qdrant_client.clone()),
             ports,

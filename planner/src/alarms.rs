@@ -191,7 +191,7 @@ alarms! {
     CopiesDiverged = "copies_diverged", Critical,
         "The Active replicas of a shard differ in their logical clocks or points.",
         "Reads return different results depending on the node.",
-        "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md).";
+        "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points` (docs/runbook.md).";
     RepairBlind = "repair_blind", Critical,
         "The controller has been unable to read the cluster state for two minutes.",
         "No repairs run and no task can join.",

@@ -30,6 +30,8 @@ mod fresh;
 mod guards;
 #[path = "repair/large.rs"]
 mod large;
+#[path = "repair/lineage.rs"]
+mod lineage;
 #[path = "repair/liveness.rs"]
 mod liveness;
 #[path = "repair/marked_drains.rs"]
@@ -72,3 +74,5 @@ mod traffic;
 mod unhealthy_replicas;
 #[path = "repair/unready.rs"]
 mod unready;
+#[path = "repair/witnesses.rs"]
+mod witnesses;

@@ -129,6 +129,18 @@ impl Repository {
         Ok(config.is_some_and(|config| self.key.open(&config).is_some()))
     }
 
+    /// Encrypts and authenticates data that is kept outside the repository, with the repository's key.
+    #[must_use]
+    pub fn seal(&self, plain: &[u8]) -> Vec<u8> {
+        self.key.seal(plain)
+    }
+
+    /// Reverses [`Repository::seal`]. Returns `None` if the data was modified, or sealed by another repository.
+    #[must_use]
+    pub fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        self.key.open(sealed)
+    }
+
     /// The repository's location, for use in messages.
     #[must_use]
     pub fn describe(&self) -> String {

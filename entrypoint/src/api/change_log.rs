@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use jiff::Timestamp;
 use planner::ids::{StoreId, TaskId};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::events;
-use crate::store::records::StoreRecords;
+use crate::store::records::ensure_not_foreign;
 use crate::store::{Key, Prefix, Store, StoreHandle, Write};
 
 const DIRECTORY: &str = "changes";
@@ -65,11 +65,7 @@ impl ChangeLog {
         task: TaskId,
         ours: Option<StoreId>,
     ) -> Result<()> {
-        if let Some(ours) = ours {
-            let mut records = StoreRecords::new(self.store.clone(), task);
-            let is_foreign = records.store_id().await?.is_some_and(|id| id != ours);
-            ensure!(!is_foreign, "the store belongs to another cluster");
-        }
+        ensure_not_foreign(&self.store, task, ours).await?;
         let (time, unique) = (change.at.as_nanosecond(), Uuid::new_v4().simple());
         let key = Key::new(format!("{DIRECTORY}/{time:020}-{unique}.json"))?;
         match self.store.put(&key, serde_json::to_vec(change)?).await? {

@@ -16,6 +16,7 @@ mod pause_routes;
 mod refusal;
 mod restore_routes;
 mod routes;
+mod saved_points_routes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

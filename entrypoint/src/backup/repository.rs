@@ -15,7 +15,7 @@ use super::increment::{Increment, LocalShard, Remembered};
 use crate::events;
 use crate::log::chain;
 use crate::runtime::status::BackupBytes;
-use crate::store::{BlobReader, Key, Prefix, Store, StoreError, remove_leftovers};
+use crate::store::{BlobReader, Cipher, Key, Prefix, Store, StoreError, remove_leftovers};
 
 /// The repository's directory in the store.
 pub(super) const FOLDER: &str = "restic";
@@ -36,6 +36,16 @@ pub struct BackupRepository {
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
     bytes: Mutex<BackupBytes>,
+}
+
+impl Cipher for BackupRepository {
+    fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, StoreError> {
+        Ok(self.open()?.seal(plain))
+    }
+
+    fn unseal(&self, sealed: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.existing()?.and_then(|it| it.unseal(sealed)))
+    }
 }
 
 impl BackupRepository {

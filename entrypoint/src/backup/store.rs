@@ -28,7 +28,7 @@ use crate::config::Secret;
 use crate::log::chain;
 use crate::platform::priority;
 use crate::store::blocking::{Call, Job, Pool};
-use crate::store::{Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_leftovers};
+use crate::store::{Cipher, Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_leftovers};
 
 /// The maximum number of files in one backup that [`BackupStore::entries`] lists in memory.
 const MAX_INSIDE: usize = 64 * 1024;
@@ -165,6 +165,11 @@ impl BackupStore {
             unordered: true,
             ..self.clone()
         }
+    }
+
+    /// Encrypts other data with the key of the backups, so that the backup password protects it too.
+    pub(crate) fn cipher(&self) -> Arc<dyn Cipher> {
+        self.shared.restic.clone()
     }
 
     /// The store's location, for messages.

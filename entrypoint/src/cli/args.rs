@@ -6,6 +6,8 @@ use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use planner::records::backup::ids::BackupId;
 
+use crate::repair::saved_points::EntryId;
+
 /// Runs a self-managing Qdrant cluster on identical, ephemeral ECS tasks.
 ///
 /// All configuration comes from environment variables; see `check-config`. If started with Qdrant's
@@ -73,6 +75,11 @@ pub(crate) enum Command {
     /// Restore collections from a backup into the running cluster, or unblock a disaster recovery that is waiting
     /// for an operator.
     Restore(Restore),
+    /// List the values that repairs have overwritten or found without a majority, and write them back.
+    SavedPoints {
+        #[command(subcommand)]
+        command: SavedPointsCommand,
+    },
     /// Validate the configuration and print the effective values.
     CheckConfig {
         /// Print the reference of all variables as Markdown instead.
@@ -128,6 +135,23 @@ pub(crate) enum BackupCommand {
     Unpin {
         /// The backup ID, as shown by `backup list`.
         backup: BackupId,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SavedPointsCommand {
+    /// List the saved points of the last week, by replica and repair (read-only).
+    List,
+    /// Write saved points back to all replicas, except those that clients have changed since.
+    Restore {
+        /// The ID, as shown by `saved-points list`.
+        id: EntryId,
+        /// Also write the points that clients have changed or deleted since they were saved.
+        #[arg(long)]
+        overwrite: bool,
+        /// Show which points would be written, without changing anything.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 

@@ -14,6 +14,7 @@ mod query;
 mod remote;
 mod restore;
 mod restore_wait;
+mod saved_points;
 mod table;
 mod trust;
 
@@ -66,6 +67,7 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
         } => ("backup: ", EX_UNAVAILABLE),
         Command::Backup { .. } => ("backup: ", FAILURE),
         Command::Restore(_) => ("restore: ", FAILURE),
+        Command::SavedPoints { .. } => ("saved-points: ", FAILURE),
         _ => ("", FAILURE),
     };
     dispatch(command, url.as_deref(), json)
@@ -184,6 +186,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         }
         Command::Backup { command } => code = dispatch_backup(&port()?, command, json).await?,
         Command::Restore(args) => restore::run(&port()?, args, json).await?,
+        Command::SavedPoints { command } => saved_points::run(&port()?, command, json).await?,
         Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
         Command::CheckConfig { .. } if json => print_json(&check_as_json(&config()?)),
         Command::CheckConfig { .. } => out!("{}", render_check(&config()?)),

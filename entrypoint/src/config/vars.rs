@@ -194,8 +194,8 @@ variables! {
         balancer's deregistration delay plus the stop timeout.");
     divergence_interval: Duration = DIVERGENCE_INTERVAL var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Seldom,
         || ms(300_000),
-        "The interval between comparisons of a shard's replicas, by logical clocks and by content; at most 30s while \
-        they differ. A replica that lags or disagrees with the majority is repaired; points with no majority value \
+        "The interval between comparisons of a shard's replicas, by logical clocks, counts and content; at most 30s while \
+        they differ. Points on which independent replicas outvote another are repaired; points without a majority \
         raise an alarm.");
 
     canary: Period = CANARY var("ENTRYPOINT_CANARY", Group::Usual,

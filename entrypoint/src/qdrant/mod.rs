@@ -445,6 +445,11 @@ impl Qdrant {
         self.joins = Restarts::default();
     }
 
+    /// How often Qdrant was restarted after it had exited.
+    pub(crate) fn restarts(&self) -> u64 {
+        self.restarts.total()
+    }
+
     /// Describes the process for `/v1/status`.
     pub(crate) fn describe(&self) -> serde_json::Value {
         serde_json::json!({

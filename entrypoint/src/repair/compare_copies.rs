@@ -1,6 +1,6 @@
-//! Periodically compares the write clocks of all replicas, and reports the replicas that are missing writes.
+//! Periodically compares the write clocks and point counts of all replicas.
 //!
-//! Clocks are cheap to read, so this finds a missed write long before [`content`](super::content) does. The
+//! Both are cheap to read, so this finds a suspect shard long before [`content`](super::content) gets to it. The
 //! loop runs separately from the controller and waits while a repair is in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +17,8 @@ use crate::events;
 use crate::qdrant::other_qdrant::{peer_port_of, qdrant_of};
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 
-/// The delay between two requests for a replica's point count.
-const PAUSE: Duration = Duration::from_millis(250);
-/// [`PAUSE`] is divided by this number to get the delay between two requests for write clocks. These requests are
-/// cheap, because a node serves them from memory.
-const SHORT_PAUSE: u32 = 10;
+/// The delay between two requests for write clocks or estimated point counts. A node serves both from memory.
+const PAUSE: Duration = Duration::from_millis(25);
 /// The shorter interval between comparisons after a repair and while a difference is unconfirmed. Until the next
 /// comparison, the controller may pick a replica that is missing writes as a transfer source.
 pub(super) const SOON: Duration = Duration::from_secs(30);
@@ -31,11 +28,8 @@ pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
 pub(super) const FEW: usize = 20;
 /// The number of comparisons that it takes to detect a difference.
 const RUNS_TO_DETECT: u32 = 2;
-/// Above this many points, a replica's point count is only estimated, because Qdrant collects all point ids for an
-/// exact count.
-const EXACT_LIMIT: u64 = 2_000_000;
 
-/// The leader job that compares the replicas' clocks.
+/// The leader job that compares the replicas' clocks and point counts.
 pub(crate) struct Comparer {
     client: Client,
     interval: Duration,
@@ -45,6 +39,8 @@ pub(crate) struct Comparer {
     /// Whether Qdrant retries an interrupted write by itself (patch `ordered-writes`).
     ordered_writes: bool,
     divergence: Divergence,
+    /// The replicas that had fewer points than another one in the last comparison.
+    short: BTreeMap<ShardRef, BTreeSet<PeerId>>,
     /// The number of upcoming comparisons that use the shorter interval, [`SOON`].
     soon: u32,
 }
@@ -66,6 +62,7 @@ impl Comparer {
             leadership,
             ordered_writes,
             divergence: Divergence::default(),
+            short: BTreeMap::new(),
             soon: RUNS_TO_DETECT,
         }
     }
@@ -120,6 +117,7 @@ impl Comparer {
         }
         let exists = |shard: &ShardRef| names.contains(&shard.collection.0);
         self.divergence.keep(exists);
+        self.short.retain(|shard, _| exists(shard));
         self.soon = self.soon.saturating_sub(1);
         self.publish();
     }
@@ -146,19 +144,27 @@ impl Comparer {
                 true => self.ticks(&shard, info, holders).await,
                 false => None,
             };
+            if ticks.is_some()
+                && let Some(short) = self.short_of_points(&shard, info, holders).await
+            {
+                // The same replicas may stay short although their content is equal, because counts are estimates.
+                let known = self.short.remove(&shard).unwrap_or_default();
+                if !short.is_subset(&known) {
+                    self.findings.suspect(&shard);
+                }
+                self.short
+                    .extend((!short.is_empty()).then(|| (shard.clone(), short)));
+            }
             if let Some(change) = self.divergence.record(&shard, ticks) {
+                if change.verdict == DivergenceState::Suspect {
+                    self.findings.suspect(&shard);
+                }
                 log_change(&change);
                 self.publish();
             }
             if let Some(behind) = self.divergence.behind(&shard) {
-                let counts = match missing_writes::needs_counts(behind, holders.len()) {
-                    true => self.counts_at_rest(&shard, info, holders).await,
-                    false => None,
-                };
-                let marks =
-                    missing_writes::lacking(behind, &counts.unwrap_or_default(), holders.len());
-                let marks = marks.into_iter().map(|(peer, mark)| (peer, Some(mark)));
-                self.findings.mark(&shard, marks.collect());
+                let marks = missing_writes::lacking(behind, holders.len());
+                self.findings.mark(&shard, marks);
             }
         }
         let exists =
@@ -175,7 +181,7 @@ impl Comparer {
     ) -> Option<BTreeMap<PeerId, Ticks>> {
         let mut all = BTreeMap::new();
         for peer in holders {
-            tokio::time::sleep(self.pause / SHORT_PAUSE).await;
+            tokio::time::sleep(self.pause).await;
             let client = peer_port_of(&self.client, info, *peer).ok()?;
             all.insert(*peer, ticks_of(&client, shard).await.ok()?);
         }
@@ -185,30 +191,26 @@ impl Comparer {
         })
     }
 
-    /// Returns each replica's point count, if two consecutive counts agree.
-    async fn counts_at_rest(
+    /// Returns the replicas that have fewer points than another one, or `None` if a replica does not respond.
+    async fn short_of_points(
         &self,
         shard: &ShardRef,
         info: &ClusterInfo,
         holders: &BTreeSet<PeerId>,
-    ) -> Option<BTreeMap<PeerId, u64>> {
-        let (name, id) = (&shard.collection.0, shard.shard.0);
+    ) -> Option<BTreeSet<PeerId>> {
         let mut rounds = [BTreeMap::new(), BTreeMap::new()];
         for counts in &mut rounds {
             for peer in holders {
                 tokio::time::sleep(self.pause).await;
                 let client = qdrant_of(&self.client, info, *peer).ok()?;
-                let estimate = client.count_copy(name, id, false).await.ok()?;
-                let exact = match estimate <= EXACT_LIMIT {
-                    // Strict mode may forbid exact counts.
-                    true => client.count_local(name, id).await.ok(),
-                    false => None,
-                };
-                counts.insert(*peer, exact.unwrap_or(estimate));
+                let count = client.count_copy(&shard.collection.0, shard.shard.0, false);
+                counts.insert(*peer, count.await.ok()?);
+            }
+            if counts.values().min() == counts.values().max() {
+                return Some(BTreeSet::new());
             }
         }
-        let [first, second] = rounds;
-        (first == second).then_some(second)
+        Some(missing_writes::short_of_points(&rounds))
     }
 
     fn publish(&self) {

@@ -27,8 +27,6 @@ struct MockState {
     last_state: &'static str,
     /// The latest clock tick on each node. There is only one writer.
     ticks: [u8; 3],
-    /// The number of point count requests received.
-    counted: usize,
 }
 
 struct Fixture {
@@ -83,8 +81,7 @@ async fn qdrant(net: u8, nth: usize, mock: Arc<Mutex<MockState>>) {
     let (cheap, exact, ticks) = (Arc::clone(&mock), Arc::clone(&mock), mock);
     let count = move |Path((_, shard)): Path<(String, u32)>| async move {
         assert_eq!(shard, 0);
-        let mut mock = exact.lock().unwrap();
-        mock.counted += 1;
+        let mock = exact.lock().unwrap();
         answer(json!({ "count": mock.counts[nth] }))
     };
     let router = Router::new()
@@ -144,7 +141,6 @@ impl Fixture {
             counts: [5; 3],
             last_state: "Active",
             ticks: [5; 3],
-            counted: 0,
         }));
         for nth in 0..3 {
             qdrant(net, nth, Arc::clone(&mock)).await;
@@ -242,23 +238,51 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
             .len(),
         0
     );
-    assert_eq!(fixture.mock.lock().unwrap().counted, 0);
+}
+
+fn shard() -> ShardRef {
+    ShardRef {
+        collection: CollectionName::from("c"),
+        shard: ShardId(0),
+    }
 }
 
 #[tokio::test]
-async fn a_replica_with_the_newest_write_and_fewer_points_does_not_replace_the_majority() {
+async fn a_write_that_only_one_replica_has_marks_none_and_has_the_content_compared() {
     let mut fixture = Fixture::new(2).await;
-    fixture.update(|mock| (mock.ticks[2], mock.counts[2]) = (6, 3));
-    fixture.compare_times(2).await;
-    let marks = [
-        MissingData::Writes,
-        MissingData::Writes,
-        MissingData::Unclear,
-    ];
-    assert_eq!(
-        fixture.marks(),
-        [(1..).map(PeerId).zip(marks.map(Some)).collect()]
-    );
+    let suspicion = fixture.comparer.findings.suspicion(&shard());
+    fixture.update(|mock| mock.ticks[2] = 60);
+    fixture.compare_times(6).await;
+    assert_eq!(fixture.marks(), []);
+    assert!(suspicion.has_changed().unwrap());
+}
+
+#[tokio::test]
+async fn a_replica_with_fewer_points_has_the_content_compared_once() {
+    let mut fixture = Fixture::new(6).await;
+    let mut suspicion = fixture.comparer.findings.suspicion(&shard());
+    for (counts, is_suspect) in [
+        ([5, 5, 5], false),
+        ([5, 4, 5], true),
+        ([6, 5, 6], false),
+        ([5, 5, 6], true),
+    ] {
+        fixture.update(|mock| mock.counts = counts);
+        assert_eq!(fixture.compare_times(1).await, Value::Null);
+        let changed = suspicion.borrow_and_update().has_changed();
+        assert_eq!(changed, is_suspect, "{counts:?}");
+    }
+    assert_eq!(fixture.marks(), [], "counts alone prove nothing");
+}
+
+#[tokio::test]
+async fn a_suspicion_withdraws_a_result_that_the_controller_has_not_seen() {
+    let fixture = Fixture::new(7).await;
+    let (findings, marked) = (&fixture.comparer.findings, Some(MissingData::Unclear));
+    findings.mark(&shard(), [(PeerId(1), None), (PeerId(2), None)].into());
+    findings.mark(&shard(), [(PeerId(2), marked)].into());
+    findings.suspect(&shard());
+    assert_eq!(fixture.marks(), [[(PeerId(2), marked)].into()]);
 }
 
 #[tokio::test]

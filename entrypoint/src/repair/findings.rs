@@ -1,10 +1,11 @@
-//! Publishes the findings of the clock and content comparisons to the status, the alarms and the controller.
+//! Publishes the findings of the clock and content comparisons to the status, the alarms and the controller,
+//! and tells the content comparison which shards to look at first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use planner::names::ShardRef;
-use planner::repair::missing_writes::{ComparedReplicas, MissingData};
+use planner::repair::missing_writes::ComparedReplicas;
 use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 
@@ -26,6 +27,8 @@ struct Current {
     suspect: Differences,
     behind: Differences,
     content: Differences,
+    /// Notifies the content comparison of each shard.
+    suspicions: BTreeMap<ShardRef, channel::Sender<()>>,
 }
 
 impl Findings {
@@ -62,29 +65,44 @@ impl Findings {
         });
     }
 
-    /// Forgets the content difference of a shard that this task no longer compares.
-    pub(super) fn forget_content(&self, shard: &ShardRef) {
-        self.update(|current| drop(current.content.remove(shard)));
-    }
-
-    /// Reports to the controller which replicas of a shard are missing data. This replaces a report that is still
-    /// queued. If that report found missing writes, each replica keeps the more severe of its two results.
+    /// Reports to the controller which replicas of a shard are missing data, or that all are equal.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.shared_status.send_if_modified(|shared_status| {
-            let pending = shared_status
-                .status
-                .comparison
-                .lacks
-                .entry(shard.clone())
-                .or_default();
-            let behind = pending
-                .values()
-                .any(|mark| *mark == Some(MissingData::Writes));
-            for (peer, mark) in marks {
-                let earlier = pending.get(&peer).copied().flatten().filter(|_| behind);
-                pending.insert(peer, mark.max(earlier));
+            let queued = &mut shared_status.status.comparison.lacks;
+            if !marks.is_empty() {
+                queued.entry(shard.clone()).or_default().extend(marks);
             }
             false
+        });
+    }
+
+    /// Makes the content comparison of a shard begin again, at once and ahead of other shards. What it has found equal
+    /// so far no longer counts.
+    pub(super) fn suspect(&self, shard: &ShardRef) {
+        self.shared_status.send_if_modified(|shared_status| {
+            if let Some(queued) = shared_status.status.comparison.lacks.get_mut(shard) {
+                queued.retain(|_, mark| mark.is_some());
+            }
+            false
+        });
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suspicion) = current.suspicions.get(shard) {
+            suspicion.send_replace(());
+        }
+    }
+
+    /// Returns a channel that changes with each call of [`Self::suspect`] for this shard.
+    pub(super) fn suspicion(&self, shard: &ShardRef) -> channel::Receiver<()> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let suspicion = current.suspicions.entry(shard.clone()).or_default();
+        suspicion.subscribe()
+    }
+
+    /// Forgets the shards that this task no longer compares.
+    pub(super) fn retain(&self, is_compared: impl Fn(&ShardRef) -> bool) {
+        self.update(|current| {
+            current.content.retain(|shard, _| is_compared(shard));
+            current.suspicions.retain(|shard, _| is_compared(shard));
         });
     }
 

@@ -51,10 +51,10 @@ impl Focus {
 }
 
 /// Returns the collection to which `planned` adds a replica. A move counts, because Qdrant removes the source only once
-/// the target is Active. A transfer that overwrites an Active replica does not.
+/// the target is Active.
 pub(super) fn adds_replica(planned: &PlannedAction) -> Option<&CollectionName> {
     let (shard, ..) = planned.action.transfer()?;
-    (!matches!(planned.purpose, Purpose::Lacks(_))).then_some(&shard.collection)
+    Some(&shard.collection)
 }
 
 /// Whether only the controller changes the collection's replicas: no transfer is running, and Qdrant has no replica
@@ -70,7 +70,6 @@ pub(super) fn is_stable(collection: &Collection, peers: &BTreeMap<PeerId, Peer>)
 mod tests {
     use planner::names::{ShardId, ShardRef};
     use planner::repair::liveness::{DeathWitness, Liveness};
-    use planner::repair::missing_writes::MissingData;
 
     use super::super::compare_copies::tests::leader_context;
     use super::*;
@@ -115,7 +114,6 @@ mod tests {
                 planned(RepairAction::RemovePeer { peer: from }, Purpose::PeerDead),
                 false,
             ),
-            (replicate(Purpose::Lacks(MissingData::Writes)), false),
         ] {
             let (mut focus, changes) = (
                 Focus::default(),

@@ -10,10 +10,12 @@ pub(crate) mod content;
 mod extra_copies;
 mod findings;
 mod focus;
+mod lineage;
 pub(crate) mod local_sizes;
 pub(crate) mod peer_liveness;
 mod recheck;
 mod remove_stopping_peer;
+pub(crate) mod saved_points;
 pub(crate) mod service_view;
 mod shard_sizes;
 pub(crate) mod shown_plan;
@@ -51,6 +53,7 @@ pub(crate) use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
 pub(crate) use self::findings::Findings;
 use self::focus::Focus;
+use self::lineage::LineageRecord;
 pub(crate) use self::peer_liveness::{PeerObservations, PeerWatch};
 use self::shard_sizes::Sizes;
 pub(crate) use self::stale_records::StaleRecordRemover;
@@ -72,6 +75,7 @@ pub(crate) struct Controller {
     settings: ControllerSettings,
     mode: RepairMode,
     shared_status: channel::Sender<SharedStatus>,
+    findings: Findings,
     leadership: Leadership,
     memory: ControllerMemory,
     concerns: Concerns,
@@ -80,6 +84,8 @@ pub(crate) struct Controller {
     incomplete: Option<Incomplete>,
     /// The counts of extra replicas, loaded from the cluster metadata at the start of each term.
     extra: Option<Extra>,
+    /// Which replicas were copied from each other, loaded from the cluster metadata at the start of each term.
+    lineage: Option<LineageRecord>,
     sizes: Sizes,
     recoveries: UserRecoveries,
     focus: Focus,
@@ -97,20 +103,22 @@ impl Controller {
         prober: Prober,
         settings: ControllerSettings,
         mode: RepairMode,
-        shared_status: channel::Sender<SharedStatus>,
+        findings: Findings,
         leadership: Leadership,
     ) -> Self {
         Self {
             client,
             settings,
             mode,
-            shared_status,
+            shared_status: findings.shared_status.clone(),
+            findings,
             leadership,
             memory: ControllerMemory::default(),
             concerns: Concerns::default(),
             timers: Timers::default(),
             incomplete: None,
             extra: None,
+            lineage: None,
             sizes: Sizes::new(prober),
             recoveries: UserRecoveries::default(),
             focus: Focus::default(),
@@ -292,8 +300,8 @@ impl Controller {
         repair::plan_permissions(&self.settings, &self.memory, view)
     }
 
-    /// Adds the state that Qdrant does not report to `view`: the collection being restored, incomplete and extra
-    /// replicas, and shard sizes.
+    /// Adds the state that Qdrant does not report to `view`: the collection being restored, incomplete, copied and
+    /// extra replicas, and shard sizes.
     async fn add_tracked_state(
         &mut self,
         mut view: ClusterView,
@@ -305,6 +313,19 @@ impl Controller {
             found = std::mem::take(&mut shared_status.status.comparison.lacks);
             false
         });
+        let mut lineage = match self.lineage.take() {
+            Some(known) => known,
+            None => LineageRecord::read(&self.client).await?,
+        };
+        for shard in lineage.observe(&found, &view) {
+            self.findings.suspect(&shard);
+        }
+        if let Err(error) = lineage.write(&self.client).await {
+            let what = "Failed to record which replicas were copied";
+            tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+        }
+        lineage.mark(&mut view);
+        self.lineage = Some(lineage);
         let mut incomplete = match self.incomplete.take() {
             Some(known) => known,
             None => Incomplete::read(&self.client).await?,

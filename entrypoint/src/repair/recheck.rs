@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use planner::observed::Observed;
-use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::{PlannedAction, guard};
 
@@ -21,9 +21,20 @@ const BATCH_SIZE: usize = 16;
 impl Controller {
     /// Reads the cluster again, then executes the changes whose preconditions still hold.
     pub(super) async fn act(&mut self, changes: &[PlannedAction], leadership: &Leadership) {
-        let destructive = changes.iter().any(|planned| {
-            planned.action.is_final() || matches!(planned.purpose, Purpose::Lacks(_))
-        });
+        let destructive = changes.iter().any(|planned| planned.action.is_final());
+        // Record the copies first, because another task may be the leader by the time a transfer finishes.
+        if let Some(lineage) = &mut self.lineage
+            && changes.iter().any(|it| it.action.transfer().is_some())
+        {
+            lineage.expect(changes);
+            let shards = changes.iter().filter_map(|it| it.action.transfer());
+            shards.for_each(|(shard, ..)| self.findings.suspect(shard));
+            if let Err(error) = lineage.write(&self.client).await {
+                let what = "Skipping transfers, because their sources cannot be recorded";
+                tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+                return;
+            }
+        }
         let Some(context) = self.newest(destructive, leadership).await else {
             return;
         };
@@ -47,6 +58,9 @@ impl Controller {
         }
         if let Some(incomplete) = &self.incomplete {
             incomplete.mark(&mut view);
+        }
+        if let Some(lineage) = &self.lineage {
+            lineage.mark(&mut view);
         }
         if let Some(extra) = &mut self.extra {
             if self.focus.names().is_some() {
@@ -142,9 +156,6 @@ impl Controller {
         match done {
             Ok(()) => {
                 tracing::info!(event = event_name(action), "{planned}");
-                if let Some(incomplete) = &mut self.incomplete {
-                    incomplete.begun(action);
-                }
                 self.memory.begin(&self.settings, action.clone());
             }
             Err(error) => {
@@ -191,6 +202,7 @@ mod tests {
 
     use planner::ids::PeerId;
     use planner::names::{CollectionName, ShardId, ShardRef};
+    use planner::repair::action::Purpose;
     use planner::repair::cluster_view::Peer;
     use planner::repair::liveness::{DeathWitness, Liveness};
     use planner::repair::settings::ControllerSettings;
@@ -264,7 +276,7 @@ mod tests {
             super::super::shard_sizes::tests::prober(1),
             settings,
             RepairMode::Act,
-            channel::channel(shared_status()).0,
+            crate::repair::Findings::new(channel::channel(shared_status()).0),
             leadership.clone(),
         );
         controller.carry_out(&drops, view, true, &leadership).await;

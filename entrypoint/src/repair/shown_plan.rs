@@ -116,7 +116,7 @@ mod tests {
             prober,
             settings,
             RepairMode::Act,
-            sender,
+            crate::repair::Findings::new(sender),
             leadership,
         )
         .end();

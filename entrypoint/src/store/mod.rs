@@ -56,6 +56,14 @@ pub enum Created {
     Exists(Vec<u8>),
 }
 
+/// Encrypts users' data before it is stored. Its key is in the store, so every call may block like one to a [`Store`].
+pub(crate) trait Cipher: Send + Sync {
+    fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, StoreError>;
+
+    /// Returns `None` if `sealed` is corrupt, or its key is gone.
+    fn unseal(&self, sealed: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+}
+
 /// A storage backend. Every call blocks, possibly forever; use [`StoreHandle`] from async code.
 ///
 /// If a write fails with an error for which [`StoreError::is_unclear`] is true, it may have taken effect or still may:

@@ -80,6 +80,20 @@ pub(crate) struct StoreRecords {
     authority: Option<Authority>,
 }
 
+/// Fails if the store belongs to another cluster than `ours`.
+pub(crate) async fn ensure_not_foreign(
+    store: &StoreHandle,
+    task: TaskId,
+    ours: Option<StoreId>,
+) -> anyhow::Result<()> {
+    if let Some(ours) = ours {
+        let theirs = StoreRecords::new(store.clone(), task).store_id().await?;
+        let is_foreign = theirs.is_some_and(|id| id != ours);
+        anyhow::ensure!(!is_foreign, "the store belongs to another cluster");
+    }
+    Ok(())
+}
+
 impl StoreRecords {
     pub(crate) fn new(store: StoreHandle, task: TaskId) -> Self {
         Self {

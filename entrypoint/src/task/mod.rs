@@ -76,6 +76,7 @@ pub(crate) struct TaskParts {
     pub backup_store: BackupStore,
     /// The stores that a restore can read.
     pub restore_sources: crate::backup::RestoreSources,
+    pub saved_points: crate::repair::saved_points::SavedPoints,
 }
 
 enum Iteration {

@@ -100,6 +100,7 @@ impl Task {
         let info = self.qdrant.last();
         let suspended = self.qdrant.suspension().is_suspended();
         let child = self.qdrant.describe();
+        let restarts = self.qdrant.restarts();
         let hears = self.watch.hears();
         let store_failures: Vec<_> = self.journal.store_troubles().collect();
         let oldest_qdrant = self.oldest_qdrant(seen, decision);
@@ -142,6 +143,7 @@ impl Task {
             let before = status.seen.raft.take();
             status.seen.raft = info.filter(|_| answers).map(|info| raft(info, before));
             status.details.health = health;
+            status.details.restarts = restarts;
             status.details.commit = decision.commit;
             status.details.quorum_lost = decision.quorum_lost;
             status.details.recovery.clone_from(&decision.recovery);

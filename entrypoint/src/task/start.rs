@@ -84,6 +84,7 @@ impl Task {
             wakefulness,
             backup_store,
             restore_sources,
+            saved_points,
         } = parts;
         let settings = settings(&config, &identity);
         let status = Status {
@@ -95,6 +96,7 @@ impl Task {
                 size: Some(config.cluster_size),
                 repository: true,
                 other_stores: true,
+                compares: true,
                 mixes_tls: qdrant.mixes_tls(),
                 write_fence: qdrant.has_write_fence(),
                 ..NodeDetails::default()
@@ -117,16 +119,16 @@ impl Task {
         let driver = JobDriver::new(leadership.clone());
         let (client, mode) = (qdrant.client(), config.repair_mode);
         let prober = observer.prober();
+        let findings = Findings::new(shared_status.clone());
         let controller = driver.spawn(
             "controller",
-            cloning!(client, prober, repair_settings, shared_status, leadership => Controller::new(client, prober, repair_settings, mode, shared_status, leadership)),
+            cloning!(client, prober, repair_settings, findings, leadership => Controller::new(client, prober, repair_settings, mode, findings, leadership)),
         );
         let (records, loss_timeout) = (store_records.second_handle(), config.loss_timeout);
         let sweeper = driver.spawn(
             "member cleanup",
             cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
         );
-        let findings = Findings::new(shared_status.clone());
         let (interval, ordered_writes) = (
             config.divergence_interval,
             qdrant.has_patch("ordered-writes"),
@@ -141,6 +143,7 @@ impl Task {
             interval,
             mode,
             findings,
+            saved_points,
             leadership.clone(),
         ));
         let content = driver.spawn("comparison", move || content.job());

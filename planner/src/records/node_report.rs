@@ -72,6 +72,12 @@ pub struct NodeDetails {
     /// 0005). Older images do not report this.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub write_fence: bool,
+    /// The task takes part in content comparisons that count only independent replicas. Older images do not report it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub compares: bool,
+    /// How often the task has restarted its Qdrant after an exit, which may have damaged its replicas.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restarts: u64,
     /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<u64>,
@@ -177,6 +183,10 @@ pub struct NodeResources {
     /// The names of the active alarms. They are strings because a newer image may define other alarms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The status of a task that holds data but cannot proceed on its own.

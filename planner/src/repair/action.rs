@@ -9,7 +9,6 @@ use derive_more::Display;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::{DrainOrder, DrainReason, Grant};
-use crate::repair::missing_writes::MissingData;
 
 /// One change to the cluster. Each has a precondition in [`crate::repair::guard`] that is checked again just before
 /// execution. Each is safe to retry, because Qdrant harmlessly rejects a change that is already applied.
@@ -143,8 +142,6 @@ pub enum Purpose {
         /// The desired number of replicas.
         wanted: usize,
     },
-    /// The replica is missing data that other replicas have.
-    Lacks(MissingData),
     /// The replica has failed to become Active for the given duration, which is `Duration::MAX` if it is not loaded.
     NotRecovering(Duration),
     /// The shard has an extra replica, because a replica came back after it had been replaced.
@@ -341,12 +338,6 @@ impl fmt::Display for Purpose {
                     "the target replica has not become Active in {} s",
                     lasted.as_secs()
                 )
-            }
-            Self::Lacks(MissingData::Writes) => {
-                f.write_str("the target replica is missing writes")
-            }
-            Self::Lacks(MissingData::Points | MissingData::Unclear) => {
-                f.write_str("the target replica differs from the majority on some points")
             }
             Self::OneTooMany => {
                 f.write_str("an unreachable replica came back after it was replaced, so the shard has an extra one")

@@ -8,6 +8,7 @@ use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::observed::Observed;
 use crate::records::{ControllerOrders, NodeDetails, NodeState, Protection};
 use crate::repair::action::RepairAction;
+use crate::repair::lineage::Lineages;
 use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::{ComparedReplicas, MissingData};
 
@@ -63,6 +64,8 @@ pub struct ServiceView {
     pub unlisted: BTreeMap<PeerId, Duration>,
     /// The extra replicas that the controller created to replace unreachable ones.
     pub extra: ExtraReplicas,
+    /// Which replicas were copied from each other since their shard was last found equal.
+    pub lineages: Lineages,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
     pub remembered: BTreeSet<CollectionName>,
     /// A backup is being planned or is running. It needs its source replicas until it ends, so optional moves and

@@ -3,8 +3,10 @@
 //! * A point *differs* only if [`STABLE_READS`] reads in a row show the same differing values, and between
 //!   them every replica applied all writes that any of them had received ([`Candidates`]). A replica that has
 //!   merely applied a recent write before the others is therefore never outvoted.
-//! * The value that more than half of the replicas hold wins the [`vote`] on a point.
-//! * The votes on all points give the [`Verdict`].
+//! * A value wins the [`vote`] on a point if more than half of the replicas hold it, and those are independent
+//!   [`witnesses`].
+//! * Outvoted points are overwritten one by one. An Active replica is never replaced by a transfer, which would also
+//!   destroy the values on which it is right.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::PeerId;
-use crate::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, MissingData, Ticks};
+use crate::names::ShardRef;
+use crate::repair::clock_gaps::ClockGaps;
+use crate::repair::cluster_view::ClusterView;
+use crate::repair::lineage::Lineage;
+use crate::repair::missing_writes::MissingData;
 
 /// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
-/// If a replica differs from the majority on at most this many points, they are overwritten one by one. A transfer
-/// would copy the whole shard, including any point that became corrupt on the source after the scan read it.
-pub const FEW_POINTS: u64 = 1000;
 /// The tolerance for payload floats, in units in the last place (ULPs). Qdrant stores payloads as JSON and does not
 /// parse floats exactly, so each rewrite of a segment can change a float slightly.
 const FLOAT_DRIFT: u64 = 64;
@@ -73,13 +76,17 @@ impl Sketch {
 /// The digests of one point on every replica; `None` where the point is absent.
 pub type Values = BTreeMap<PeerId, Option<PointDigest>>;
 
+/// Whether two replicas hold the same value for a point. `None` is an absent point.
+pub fn same_value(one: Option<&PointDigest>, other: Option<&PointDigest>) -> bool {
+    match (one, other) {
+        (Some(one), Some(other)) => one.matches(other),
+        (one, other) => one.is_some() == other.is_some(),
+    }
+}
+
 /// The peers whose replica has a different value for the point than `value`.
 fn dissenters(values: &Values, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
-    let differs = |other: &Option<PointDigest>| match (value, other) {
-        (Some(value), Some(other)) => !value.matches(other),
-        (value, other) => value.is_some() != other.is_some(),
-    };
-    let differing = values.iter().filter(|(_, other)| differs(other));
+    let differing = (values.iter()).filter(|(_, other)| !same_value(value, other.as_ref()));
     differing.map(|(peer, _)| *peer).collect()
 }
 
@@ -92,31 +99,54 @@ pub fn agree(values: &Values) -> bool {
 /// The result of a vote on one point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Majority {
-    /// A peer whose replica holds the majority's value and is not marked as incomplete.
+    /// A peer whose replica holds the majority's value.
     pub source: PeerId,
     /// The replicas that hold another value.
     pub outvoted: BTreeSet<PeerId>,
 }
 
-/// The majority value of one point, if any. Replicas marked as incomplete cannot form a majority by themselves,
-/// because one may have been transferred from the other.
-pub fn vote(values: &Values, marks: &IncompleteReplicas) -> Option<Majority> {
-    let unmarked = values.iter().filter(|(peer, _)| !marks.contains_key(peer));
-    let mut options = unmarked.map(|(peer, value)| Majority {
+/// The majority value of one point, if any.
+pub fn vote(values: &Values, witnesses: &Lineage) -> Option<Majority> {
+    let mut options = values.iter().map(|(peer, value)| Majority {
         source: *peer,
         outvoted: dissenters(values, value.as_ref()),
     });
-    options.find(|option| option.outvoted.len() * 2 < values.len())
+    options.find(|option| {
+        let holders = values.keys().filter(|peer| !option.outvoted.contains(peer));
+        option.outvoted.len() * 2 < values.len()
+            && witnesses.are_independent(&holders.copied().collect())
+    })
 }
 
-/// Whether the clock ticks in `now` show that every replica has received all writes that any replica had in `before`.
-pub fn caught_up(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> bool {
-    let mut received = before.values().flatten();
-    before.keys().eq(now.keys())
-        && received.all(|(clock, tick)| {
-            now.values()
-                .all(|ticks| ticks.get(clock).unwrap_or(&0) >= tick)
-        })
+/// The replicas of a shard that count as one witness in a [`vote`]: those copied from each other, and those that have
+/// missed writes.
+pub fn witnesses(view: &ClusterView, shard: &ShardRef, gaps: &ClockGaps) -> Lineage {
+    let mut lineage = view
+        .service
+        .lineages
+        .get(shard)
+        .cloned()
+        .unwrap_or_default();
+    let replicas = || view.shard(shard).into_iter().flat_map(|it| &it.replicas);
+    // An older controller records no lineage, but passes these marks on to a copy.
+    let marked = replicas().filter(|(_, it)| it.missing_data > Some(MissingData::Unclear));
+    let marked = marked.map(|(peer, _)| *peer).collect();
+    lineage.families.insert(marked);
+    // Without the write fence, a write that only a minority has may have been acknowledged.
+    if !view.peers.values().all(|peer| peer.details.write_fence) {
+        lineage.families.extend(gaps.behind());
+    }
+    lineage.retain(&replicas().map(|(peer, _)| *peer).collect());
+    lineage
+}
+
+/// One replica for each distinct value that the replicas hold for a point.
+pub fn one_holder_of_each_value(values: &Values) -> impl Iterator<Item = PeerId> {
+    values.iter().filter_map(|(peer, value)| {
+        let mut earlier = values.range(..peer);
+        let is_new = !earlier.any(|(_, other)| same_value(value.as_ref(), other.as_ref()));
+        (value.is_some() && is_new).then_some(*peer)
+    })
 }
 
 /// Points that differed in one read and are being re-read to confirm the difference.
@@ -130,7 +160,6 @@ struct Candidate {
     values: Values,
     /// The number of consecutive reads that returned `values`, with no write pending between them.
     reads: u32,
-    changed: bool,
 }
 
 /// The outcome of re-reading some points.
@@ -138,37 +167,26 @@ struct Candidate {
 pub struct Confirmed<Id> {
     /// The points that differ.
     pub differing: BTreeMap<Id, Values>,
-    /// The points that clients updated too often to tell whether the replicas agree on them.
+    /// The points for which writes or unoptimized segments make it impossible to tell whether the replicas agree.
     pub changing: BTreeSet<Id>,
 }
 
 impl<Id: Ord> Candidates<Id> {
     /// Starts with the points that differ in a first read.
     pub fn new(differing: BTreeMap<Id, Values>) -> Self {
-        let first = |(id, values)| {
-            (
-                id,
-                Candidate {
-                    values,
-                    reads: 1,
-                    changed: false,
-                },
-            )
-        };
+        let first = |(id, values)| (id, Candidate { values, reads: 1 });
         Self {
             points: differing.into_iter().map(first).collect(),
         }
     }
 
-    /// The first and the last point id to read again; `None` when no further read is needed.
-    pub fn open_range(&self) -> Option<(&Id, &Id)> {
+    /// The points to read again, in order. Empty when no further read is needed.
+    pub fn to_reread(&self) -> Vec<&Id> {
         let open = self.points.values().any(|point| point.reads < STABLE_READS);
-        let mut ids = self.points.keys().filter(|_| open);
-        let first = ids.next()?;
-        Some((first, ids.next_back().unwrap_or(first)))
+        self.points.keys().filter(|_| open).collect()
     }
 
-    /// Records the points that differ in another read of [`Self::open_range`]. `drained` means that, since the previous
+    /// Records the points that differ in another read of [`Self::to_reread`]. `drained` means that, since the previous
     /// read, every replica has applied all earlier writes, and that `prevent_unoptimized` is not hiding any points.
     pub fn reread(&mut self, mut differing: BTreeMap<Id, Values>, drained: bool) {
         self.points.retain(|id, point| {
@@ -177,7 +195,6 @@ impl<Id: Ord> Candidates<Id> {
             };
             let same = values == point.values;
             point.reads = if same && drained { point.reads + 1 } else { 1 };
-            point.changed |= !same;
             point.values = values;
             true
         });
@@ -189,22 +206,20 @@ impl<Id: Ord> Candidates<Id> {
         self.points.values().any(|point| point.reads > 1)
     }
 
-    /// Classifies the points as differing or changing; `None` if a pending write may still explain a difference.
-    pub fn finish(self) -> Option<Confirmed<Id>> {
+    /// Classifies the points as differing or changing.
+    pub fn finish(self) -> Confirmed<Id> {
         let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());
         for (id, point) in self.points {
             if point.reads >= STABLE_READS {
                 differing.insert(id, point.values);
-            } else if point.changed {
-                changing.insert(id);
             } else {
-                return None;
+                changing.insert(id);
             }
         }
-        Some(Confirmed {
+        Confirmed {
             differing,
             changing,
-        })
+        }
     }
 }
 
@@ -213,150 +228,49 @@ impl<Id: Ord> Candidates<Id> {
 struct Points {
     count: u64,
     named: Vec<String>,
-    /// A checksum of the points and their values, which shows whether a later scan found the same difference.
-    checksum: u64,
 }
 
 impl Points {
-    fn add(&mut self, id: &str, hash: u64, most_named: usize) {
-        self.count += 1;
-        self.checksum = self.checksum.wrapping_add(hash);
-        if self.named.len() < most_named {
-            self.named.push(id.to_owned());
-        }
+    fn add(&mut self, count: u64, ids: &[String], most_named: usize) {
+        self.count += count;
+        let room = most_named.saturating_sub(self.named.len());
+        self.named.extend(ids.iter().take(room).cloned());
     }
 }
 
-/// The vote results for all points on which a shard's replicas differ.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The results of the votes on points that differ, for the alarm.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    replicas: BTreeSet<PeerId>,
-    marks: IncompleteReplicas,
     outvoted: BTreeMap<PeerId, Points>,
     undecided: Points,
-    changing: usize,
-    /// Whether a replica was marked as missing writes after the scan had started, which invalidates the scan.
-    outdated: bool,
-}
-
-/// For each replica scheduled for replacement, a checksum of the points on which it was outvoted.
-pub type Replaced = BTreeMap<PeerId, u64>;
-
-/// What to do about a shard after all of its points were compared.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// All replicas hold the same points.
-    Equal,
-    /// No point differs, but some were written too often to compare, or writes were missed during the scan.
-    Inconclusive,
-    /// Many points differ, and another replica has the majority value for all of them. The given replicas are replaced
-    /// by shard transfers.
-    Replace(Replaced),
-    /// Few points differ, or a transfer would destroy a value that was not outvoted. This replica's outvoted
-    /// points are overwritten one by one.
-    Rewrite(PeerId),
-    /// Points differ, but the vote does not justify an automatic repair, so only an alarm is raised.
-    Alarm,
 }
 
 impl Tally {
-    /// Creates an empty tally. `marks` lists the replicas that are currently marked as incomplete, and `at_scan` those
-    /// that were marked when the scan of all points began.
-    pub fn new(
-        replicas: BTreeSet<PeerId>,
-        marks: IncompleteReplicas,
-        at_scan: &IncompleteReplicas,
-    ) -> Self {
-        let new = |(peer, mark)| mark == &MissingData::Writes && at_scan.get(peer) != Some(mark);
-        let outdated = marks.iter().any(new);
-        Self {
-            replicas,
-            marks,
-            outvoted: BTreeMap::new(),
-            undecided: Points::default(),
-            changing: 0,
-            outdated,
+    /// Counts the result of the vote on one point.
+    pub fn add(&mut self, id: String, majority: Option<&Majority>) {
+        let id = [id];
+        let Some(majority) = majority else {
+            return self.undecided.add(1, &id, NAMED_UNDECIDED);
+        };
+        for peer in &majority.outvoted {
+            let points = self.outvoted.entry(*peer).or_default();
+            points.add(1, &id, NAMED_OUTVOTED);
         }
     }
 
-    /// Counts the votes on more points. `name` formats a point id for display.
-    pub fn add<Id>(&mut self, points: &Confirmed<Id>, name: impl Fn(&Id) -> String) {
-        self.changing += points.changing.len();
-        for (id, values) in &points.differing {
-            let id = name(id);
-            let Some(majority) = vote(values, &self.marks) else {
-                self.undecided.add(&id, 0, NAMED_UNDECIDED);
-                continue;
-            };
-            let hash = |peer| Some(values.get(peer)?.as_ref()?.hash);
-            for peer in &majority.outvoted {
-                let hash = hash(&majority.source).or(hash(peer)).unwrap_or_default();
-                self.outvoted
-                    .entry(*peer)
-                    .or_default()
-                    .add(&id, hash, NAMED_OUTVOTED);
-            }
+    /// Adds the results for other points.
+    pub fn merge(&mut self, other: &Self) {
+        let Points { count, named } = &other.undecided;
+        self.undecided.add(*count, named, NAMED_UNDECIDED);
+        for (peer, Points { count, named }) in &other.outvoted {
+            let points = self.outvoted.entry(*peer).or_default();
+            points.add(*count, named, NAMED_OUTVOTED);
         }
     }
 
     /// Whether any point differs.
     pub fn differs(&self) -> bool {
         !self.outvoted.is_empty() || self.undecided.count > 0
-    }
-
-    /// Decides the repair. `replaced` lists the replicas already replaced since all replicas were last identical.
-    pub fn verdict(&self, replaced: &Replaced) -> Verdict {
-        if !self.differs() {
-            return if self.changing == 0 && !self.outdated {
-                Verdict::Equal
-            } else {
-                Verdict::Inconclusive
-            };
-        }
-        // Missed writes take precedence over the vote: the minority may be the only holder of an acknowledged write.
-        if self.marks.values().any(|mark| *mark == MissingData::Writes) {
-            return Verdict::Alarm;
-        }
-        let few = self
-            .outvoted
-            .values()
-            .all(|points| points.count <= FEW_POINTS);
-        if few || self.undecided.count > 0 || self.outvoted.len() == self.replicas.len() {
-            // Finish an interrupted rewrite before marking another replica.
-            let order = |(peer, points): &(&PeerId, &Points)| {
-                (!self.marks.contains_key(peer), points.count)
-            };
-            let first = self.outvoted.iter().min_by_key(order);
-            return first.map_or(Verdict::Alarm, |(peer, _)| Verdict::Rewrite(*peer));
-        }
-        // If an earlier transfer did not fix these same points, another would not either, so do not loop.
-        let futile = |(peer, points): (&PeerId, &Points)| {
-            replaced.get(peer) == Some(&points.checksum)
-                && self.marks.get(peer) != Some(&MissingData::Points)
-        };
-        if self.outvoted.iter().any(futile) {
-            return Verdict::Alarm;
-        }
-        let outvoted = self.outvoted.iter();
-        Verdict::Replace(
-            outvoted
-                .map(|(peer, points)| (*peer, points.checksum))
-                .collect(),
-        )
-    }
-
-    /// The replicas to mark as incomplete or verified in the cluster metadata, given the comparison result `verdict`.
-    pub fn marks(&self, verdict: &Verdict) -> ComparedReplicas {
-        let replicas = self.replicas.iter().copied();
-        match verdict {
-            Verdict::Equal => replicas.map(|peer| (peer, None)).collect(),
-            Verdict::Replace(outvoted) => {
-                let mark = |peer| outvoted.contains_key(&peer).then_some(MissingData::Points);
-                replicas.map(|peer| (peer, mark(peer))).collect()
-            }
-            Verdict::Rewrite(peer) => [(*peer, Some(MissingData::Unclear))].into(),
-            Verdict::Inconclusive | Verdict::Alarm => ComparedReplicas::new(),
-        }
     }
 }
 

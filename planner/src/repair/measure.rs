@@ -9,13 +9,12 @@ use crate::ids::PeerId;
 use crate::ids::TaskId;
 use crate::names::ShardRef;
 use crate::records::GrantKind;
-use crate::repair::cluster_view::{ClusterView, Peer, Replica};
+use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{
     blocks, is_permanently_lost, joins, obsolete_drain, shards_on, should_abort,
 };
 use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::MissingData;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
 use crate::repair::size_balance::SizeBalance;
@@ -60,8 +59,6 @@ pub struct Measure {
     pub recovering: u64,
     /// Extra replicas that exist because a replica came back after it had been replaced.
     pub extra: u64,
-    /// Replicas that are proven to be missing data.
-    pub incomplete: u64,
     /// Drained tasks that have received new replicas.
     exposed: u64,
     /// Draining tasks that ECS may not stop yet.
@@ -121,9 +118,6 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
             sum.single += u64::from(health.is_single(settings, view, wanted));
             sum.missing += count(wanted.saturating_sub(health.present(settings, view)));
             sum.recovering += count(health.recovering.len());
-            let is_incomplete =
-                |replica: &&Replica| replica.missing_data.is_some_and(MissingData::is_proven);
-            sum.incomplete += count(shard.replicas.values().filter(is_incomplete).count());
             sum.crowding += squares(crowd(view, shard, None).values());
             let dead = || shard.replicas.keys().filter(|peer| view.dead(**peer));
             sum.dead_copies += count(dead().count());

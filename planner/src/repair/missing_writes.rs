@@ -2,15 +2,15 @@
 //!
 //! Qdrant numbers the writes of each writer, and each replica stores the newest number that it has seen: a *tick*
 //! (its recovery point; lib/collection/src/shards/local_shard/clock_map.rs). A replica with an older tick is missing
-//! writes. There is no harmless explanation:
+//! writes, although perhaps only unacknowledged ones:
 //! * A new replica inherits the ticks of its source with every transfer method (local_shard/snapshot.rs,
 //!   transfer/stream_records.rs: the cutoff).
 //! * A restart replays the WAL, which restores the ticks. Tick 0 is rejected and never stored.
 //! * If a replica misses a write, it is marked Dead or the write is not acknowledged. The exception is an ordered
 //!   write that was retried: [`without_interrupted_writes`].
 //!
-//! Equal ticks prove nothing, because a writer's next write hides an earlier gap. [`content`](super::content) finds
-//! such hidden differences.
+//! Equal ticks prove nothing, because a writer's next write hides an earlier gap. Clocks therefore only keep a replica
+//! from being a source, and start a comparison of the [`content`](super::content), which repairs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,9 +25,9 @@ pub type Ticks = BTreeMap<(PeerId, u32), u64>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {
-    /// The replica may be missing data. It must not be a source, but there is not enough evidence to replace it.
+    /// The replica was outvoted on some points, and may be wrong on others.
     Unclear,
-    /// The replica differs from the majority on some points.
+    /// The replica was outvoted on many points. Only older controllers set this mark.
     Points,
     /// The replica's clocks show that it missed writes.
     Writes,
@@ -39,13 +39,6 @@ pub type IncompleteReplicas = BTreeMap<PeerId, MissingData>;
 /// The result of one comparison of a shard: the data that each replica is missing, or `None` if its content is
 /// verified. Replicas for which the comparison was inconclusive are omitted.
 pub type ComparedReplicas = BTreeMap<PeerId, Option<MissingData>>;
-
-impl MissingData {
-    /// Whether the evidence is strong enough to rebuild the replica.
-    pub(crate) fn is_proven(self) -> bool {
-        self != Self::Unclear
-    }
-}
 
 /// The replicas that are missing writes, because they have an older clock tick than another replica. A clock that
 /// advanced on any replica between the two reads is ignored; the other clocks are conclusive even under write load.
@@ -91,37 +84,19 @@ pub fn without_interrupted_writes(
     replicas
 }
 
-/// Whether the replicas' points must be counted before any replica is rebuilt. That is the case if at least half of the
-/// replicas, but not all, are behind, because replacing them destroys the majority's content.
-pub fn needs_counts(behind: &BTreeSet<PeerId>, replicas: usize) -> bool {
-    behind.len() * 2 >= replicas && behind.len() < replicas
+/// The marks for the replicas that are `behind`. If most replicas are, none is marked: a write that only a minority
+/// has was most likely never acknowledged.
+pub fn lacking(behind: &BTreeSet<PeerId>, replicas: usize) -> ComparedReplicas {
+    let marked = behind.iter().filter(|_| behind.len() * 2 <= replicas);
+    marked
+        .map(|peer| (*peer, Some(MissingData::Writes)))
+        .collect()
 }
 
-/// The data that each replica is missing. `counts` holds the point counts without pending writes, where known. If every
-/// replica is behind another, the result is empty, because no complete replica exists to rebuild them from.
-pub fn lacking(
-    behind: &BTreeSet<PeerId>,
-    counts: &BTreeMap<PeerId, u64>,
-    replicas: usize,
-) -> IncompleteReplicas {
-    if behind.is_empty() || behind.len() >= replicas {
-        return IncompleteReplicas::new();
-    }
-    let holders = |count: u64| counts.values().filter(|other| **other == count).count();
-    let most = (counts.values().copied()).find(|count| holders(*count) * 2 > replicas);
-    // A replica with the newest tick may be the only one that received that write, yet be missing other points.
-    let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
-    let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
-    let older = behind.iter().map(|peer| (*peer, MissingData::Writes));
-    fewer.chain(older).collect()
-}
-
-/// Updates the replicas marked as incomplete after a comparison. Later writes hide the gap left by missed writes, so
-/// only a transfer clears [`MissingData::Writes`]. The other marks are also cleared when the replica's content is
-/// verified.
+/// Updates the replicas marked as incomplete after a comparison. Equal content ends every mark.
 pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
     let mut all = known.clone();
-    all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));
+    all.retain(|peer, _| found.get(peer) != Some(&None));
     for (peer, lack) in found {
         if let Some(lack) = lack {
             let marked = all.entry(*peer).or_insert(*lack);
@@ -129,4 +104,14 @@ pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> Incompl
         }
     }
     all
+}
+
+/// The replicas that hold fewer points than another one in two consecutive counts of all replicas. Writes between the
+/// counts do not explain that, but a backlog of writes does, so it is only a reason to compare the content.
+pub fn short_of_points(counts: &[BTreeMap<PeerId, u64>; 2]) -> BTreeSet<PeerId> {
+    let [first, second] = counts;
+    let both = (first.iter()).filter_map(|(peer, one)| Some((*peer, *one, *second.get(peer)?)));
+    let most = both.clone().map(|(_, one, other)| one.min(other)).max();
+    let short = both.filter(|(_, one, other)| Some(*one.max(other)) < most);
+    short.map(|(peer, ..)| peer).collect()
 }

@@ -19,7 +19,9 @@
 //! | [`measure`] | the termination measure that every action decreases |
 //! | [`concerns`] | alarms for lost shards and stuck repairs |
 //! | [`divergence`], [`content`] | Active replicas that differ in their clocks, or in their points |
-//! | [`missing_writes`] | which replicas are missing writes |
+//! | [`missing_writes`], [`clock_gaps`] | which replicas are missing writes, and which writes are still in flight |
+//! | [`lineage`] | which replicas were copied from each other |
+//! | [`saved_points`] | when the values that a repair has saved expire, and may be put back |
 //! | [`extra_copies`] | extra replicas left after a replaced one came back |
 //! | [`may_be_unready()`] | which task with a hung Qdrant may report unready |
 //! | [`report`] | the summary of one iteration, for status output and metrics |
@@ -28,12 +30,14 @@
 //! concurrent changes to one shard. `tests/repair` checks these invariants.
 
 pub mod action;
+pub mod clock_gaps;
 pub mod cluster_view;
 pub mod concerns;
 pub mod content;
 pub mod divergence;
 pub mod extra_copies;
 pub mod guard;
+pub mod lineage;
 pub mod liveness;
 pub mod liveness_tracker;
 pub mod measure;
@@ -41,6 +45,7 @@ pub mod memory;
 pub mod missing_writes;
 pub mod plan;
 pub mod report;
+pub mod saved_points;
 pub mod settings;
 pub mod shortage;
 pub mod transfer_method;

@@ -1,20 +1,30 @@
 //! Tests the comparison of replica contents: a difference counts only if it persists, and a repair overwrites a value
 //! only if it is outvoted by other replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use planner::ids::PeerId;
+use planner::repair::clock_gaps::{ClockGaps, PERMANENT_AFTER};
+use planner::repair::cluster_view::ClusterView;
 use planner::repair::content::{
-    Candidates, Confirmed, FEW_POINTS, PointDigest, Replaced, STABLE_READS, Tally, Values, Verdict,
-    agree, caught_up, vote,
+    Candidates, Confirmed, PointDigest, STABLE_READS, Tally, Values, agree,
+    one_holder_of_each_value, vote, witnesses,
 };
-use planner::repair::missing_writes::{ComparedReplicas, IncompleteReplicas, MissingData};
+use planner::repair::guard::{Refusal, may_rewrite};
+use planner::repair::lineage::Lineage;
+use planner::repair::missing_writes::{MissingData, Ticks};
+use planner::repair::saved_points::{is_expired, may_put_back};
 use proptest::prelude::*;
 
-use crate::guards::{ONE, THREE, TWO};
+use crate::guards::{
+    Change, FOUR, ONE, THREE, TWO, check, collection, ends, good, hold, live, shard, transfer,
+    under_way, unhold, unsure,
+};
+use crate::missing_writes::lack;
 
 /// One point's hashes on peers 1, 2, …; 0 means that the point is absent.
-fn values(hashes: &[u64]) -> Values {
+pub fn values(hashes: &[u64]) -> Values {
     let digest = |hash: &u64| {
         (*hash > 0).then(|| PointDigest {
             hash: *hash,
@@ -31,37 +41,54 @@ fn read(points: &[&[u64]]) -> BTreeMap<u64, Values> {
     all.filter(|(_, values)| !agree(values)).collect()
 }
 
-fn tally(points: &[&[u64]], marks: &[(PeerId, MissingData)]) -> Tally {
-    let replicas = values(points[0]).into_keys().collect();
-    let mut tally = Tally::new(
-        replicas,
-        marks.iter().copied().collect(),
-        &IncompleteReplicas::new(),
-    );
-    tally.add(
-        &Confirmed {
-            differing: read(points),
-            changing: BTreeSet::new(),
-        },
-        u64::to_string,
-    );
+fn tally(points: &[&[u64]]) -> Tally {
+    let mut tally = Tally::default();
+    for (id, values) in read(points) {
+        tally.add(id.to_string(), vote(&values, &Lineage::default()).as_ref());
+    }
     tally
 }
 
-/// Repeats these points often enough to exceed the threshold for replacing a replica by transfer.
-fn many<'a>(points: &[&'a [u64]]) -> Vec<&'a [u64]> {
-    points.repeat(usize::try_from(FEW_POINTS).unwrap() + 1)
+/// The ticks of one clock on peers 1, 2, ….
+fn ticks(all: &[u64]) -> BTreeMap<PeerId, Ticks> {
+    let of = |tick: &u64| {
+        (*tick > 0)
+            .then_some(((ONE, 0), *tick))
+            .into_iter()
+            .collect()
+    };
+    (1..).map(PeerId).zip(all.iter().map(of)).collect()
 }
 
-fn verdict(points: &[&[u64]], marks: &[(PeerId, MissingData)]) -> Verdict {
-    tally(points, marks).verdict(&Replaced::new())
+/// The gaps after two reads of the same ticks, `apart`.
+fn gaps(all: &[u64], apart: Duration) -> ClockGaps {
+    let mut gaps = ClockGaps::default();
+    gaps.observe(&ticks(all), apart);
+    gaps.observe(&ticks(all), apart);
+    gaps
+}
+
+/// Shard `c/0` is Active on peers 1, 2 and 3, which all have the write fence.
+fn three_replicas() -> ClusterView {
+    let mut view = good();
+    view.peers.insert(THREE, view.peers[&FOUR].clone());
+    hold(&mut view, 0, THREE, true);
+    for peer in view.peers.values_mut() {
+        peer.details.write_fence = true;
+    }
+    view
+}
+
+/// Whether peers 1 and 2 outvote peer 3.
+fn outvote(view: &ClusterView, gaps: &ClockGaps) -> bool {
+    vote(&values(&[1, 1, 2]), &witnesses(view, &shard(0), gaps)).is_some()
 }
 
 #[test]
 fn only_a_stable_difference_is_confirmed() {
     // Point 0 is stale, a write to point 1 is in flight, and point 2 is written continuously.
     let mut candidates = Candidates::new(read(&[&[1, 1, 2], &[1, 2, 2], &[1, 2, 2]]));
-    assert_eq!(candidates.open_range(), Some((&0, &2)));
+    assert_eq!(candidates.to_reread(), [&0, &1, &2]);
     for n in 2..9 {
         candidates.reread(read(&[&[1, 1, 2], &[2, 2, 2], &[n, n + 1, n + 1]]), true);
     }
@@ -69,7 +96,7 @@ fn only_a_stable_difference_is_confirmed() {
         differing: read(&[&[1, 1, 2]]),
         changing: [2].into(),
     };
-    assert_eq!(candidates.finish(), Some(expected));
+    assert_eq!(candidates.finish(), expected);
 }
 
 #[test]
@@ -78,14 +105,15 @@ fn nothing_is_confirmed_while_a_replica_has_pending_writes() {
     let mut candidates = Candidates::new(stale());
     for drained in [false, false, true, false, false] {
         candidates.reread(stale(), drained);
-        assert_eq!(candidates.clone().finish(), None);
+        let pending = candidates.clone().finish();
+        assert_eq!((pending.differing.len(), pending.changing), (0, [0].into()));
     }
     for _ in 1..STABLE_READS {
-        assert_eq!(candidates.open_range(), Some((&0, &0)));
+        assert_eq!(candidates.to_reread(), [&0]);
         candidates.reread(stale(), true);
     }
-    assert_eq!(candidates.open_range(), None);
-    assert_eq!(candidates.finish().unwrap().differing, stale());
+    assert!(candidates.to_reread().is_empty());
+    assert_eq!(candidates.finish().differing, stale());
 }
 
 #[test]
@@ -103,170 +131,170 @@ fn a_difference_that_client_writes_explain_is_not_urgent() {
 }
 
 #[test]
-fn replicas_have_not_caught_up_while_one_alone_holds_a_write() {
-    let ticks = |all: &[u64]| {
-        let of = |tick: &u64| {
-            (*tick > 0)
-                .then_some(((ONE, 0), *tick))
-                .into_iter()
-                .collect()
-        };
-        (1..).map(PeerId).zip(all.iter().map(of)).collect()
-    };
-    assert!(caught_up(&ticks(&[4, 4, 5]), &ticks(&[5, 6, 9])));
-    assert!(!caught_up(&ticks(&[4, 4, 5]), &ticks(&[5, 4, 5])));
-    assert!(!caught_up(&ticks(&[0, 0, 1]), &ticks(&[0, 0, 1])));
-    assert!(!caught_up(&ticks(&[5, 5, 5]), &ticks(&[5, 5])));
+fn replicas_have_not_caught_up_while_one_alone_holds_a_recent_write() {
+    let caught_up = |before, now| gaps(now, PERMANENT_AFTER / 2).caught_up(&ticks(before));
+    assert!(caught_up(&[4, 4, 5], &[5, 6, 9]));
+    assert!(!caught_up(&[4, 4, 5], &[5, 4, 5]));
+    assert!(!caught_up(&[0, 0, 1], &[0, 0, 1]));
+}
+
+/// A failover repeats an interrupted write under another clock, and the old clock never ticks again.
+#[test]
+fn a_gap_that_never_closes_does_not_hold_up_the_comparison() {
+    let mut seen = gaps(&[59, 60, 60], PERMANENT_AFTER);
+    assert!(seen.caught_up(&ticks(&[59, 60, 60])));
+    seen.observe(&ticks(&[59, 61, 61]), PERMANENT_AFTER);
+    assert!(!seen.caught_up(&ticks(&[59, 61, 61])), "the clock moves");
 }
 
 #[test]
-fn few_outvoted_points_are_rewritten_and_many_replaced_from_a_replica_that_is_never_outvoted() {
-    let few: &[&[u64]] = &[&[1, 2, 2], &[3, 0, 3], &[4, 0, 0]];
-    assert_eq!(verdict(few, &[]), Verdict::Rewrite(TWO));
+fn only_a_permanent_gap_from_before_the_comparison_is_closed() {
+    let earlier = gaps(&[3, 9, 9], Duration::ZERO);
+    assert_eq!(earlier.to_close(&earlier), None, "it may be in flight");
+    let closing = gaps(&[3, 9, 9], PERMANENT_AFTER).to_close(&earlier);
+    assert_eq!(closing, Some(ticks(&[9])));
+    let later = gaps(&[3, 10, 10], PERMANENT_AFTER).to_close(&earlier);
+    assert_eq!(later, Some(BTreeMap::new()));
+}
+
+#[test]
+fn the_alarm_names_the_outvoted_points_of_each_replica() {
+    let mut all = tally(&[&[1, 2, 2], &[3, 0, 3]]);
+    all.merge(&tally(&[&[1, 1, 1], &[1, 1, 1], &[4, 0, 0]]));
     assert_eq!(
-        tally(few, &[]).to_string(),
+        all.to_string(),
         "peer 1 disagrees with the majority on 2 points (0, 2); peer 2 disagrees with the majority on 1 point (1)"
     );
-    let tally = tally(&many(few), &[]);
-    let points = Some(MissingData::Points);
-    assert_eq!(
-        tally.marks(&tally.verdict(&Replaced::new())),
-        [(ONE, points), (TWO, points), (THREE, None)].into()
-    );
+    assert!(all.differs() && !tally(&[&[1, 1]]).differs());
 }
 
 #[test]
-fn no_replica_is_replaced_when_each_is_outvoted_or_a_point_has_no_majority() {
-    let each = &many(&[&[1, 2, 2], &[1, 2, 2], &[2, 1, 2], &[2, 2, 1], &[2, 2, 1]]);
-    assert_eq!(verdict(each, &[]), Verdict::Rewrite(TWO));
-    assert_eq!(
-        verdict(each, &[(THREE, MissingData::Unclear)]),
-        Verdict::Rewrite(THREE)
-    );
-    assert_eq!(
-        tally(each, &[]).marks(&Verdict::Rewrite(TWO)),
-        [(TWO, Some(MissingData::Unclear))].into()
-    );
-    assert_eq!(
-        verdict(&many(&[&[1, 2, 2], &[1, 2, 3]]), &[]),
-        Verdict::Rewrite(ONE)
-    );
-}
-
-#[test]
-fn without_a_majority_the_alarm_names_some_points_and_nothing_is_marked() {
-    for point in [&[1, 2][..], &[1, 0], &[1, 2, 3], &[1, 2, 0], &[1, 1, 2, 2]] {
-        let tally = tally(&[point; 1000], &[]);
-        assert_eq!(tally.verdict(&Replaced::new()), Verdict::Alarm);
-        assert_eq!(tally.marks(&Verdict::Alarm), ComparedReplicas::new());
-        let text = tally.to_string();
+fn without_a_majority_the_alarm_names_some_points_and_each_value_is_saved_once() {
+    for (point, saved) in [
+        (&[1, 2][..], &[ONE, TWO][..]),
+        (&[1, 0], &[ONE]),
+        (&[1, 2, 3], &[ONE, TWO, THREE]),
+        (&[0, 2, 1], &[TWO, THREE]),
+        (&[1, 1, 2, 2], &[ONE, THREE]),
+    ] {
+        let text = tally(&[point; 1000]).to_string();
         assert!(
             text.starts_with("no majority on 1000 points (0, 1, ") && text.ends_with(" 19, …)"),
             "{text}"
         );
+        let holders: Vec<_> = one_holder_of_each_value(&values(point)).collect();
+        assert_eq!(holders, saved);
     }
 }
 
 #[test]
-fn clocks_win_over_the_majority() {
-    for peer in [ONE, TWO] {
-        assert_eq!(
-            verdict(&[&[1, 1, 2]], &[(peer, MissingData::Writes)]),
-            Verdict::Alarm
-        );
+fn a_write_that_only_a_minority_has_is_undone_only_if_it_cannot_have_been_acknowledged() {
+    let (mut view, ahead) = (three_replicas(), gaps(&[4, 4, 9], PERMANENT_AFTER));
+    assert!(outvote(&view, &ahead));
+    view.peers.get_mut(&FOUR).unwrap().details.write_fence = false;
+    assert!(!outvote(&view, &ahead));
+    assert!(outvote(&view, &gaps(&[9, 9, 4], PERMANENT_AFTER)));
+}
+
+#[test]
+fn replicas_that_have_missed_writes_vote_only_with_another_unless_all_have() {
+    for mark in [MissingData::Points, MissingData::Writes] {
+        let mut view = three_replicas();
+        for (peer, expected) in [(ONE, true), (TWO, false), (THREE, true)] {
+            lack(&mut view, peer, Some(mark));
+            assert_eq!(outvote(&view, &ClockGaps::default()), expected, "{peer}");
+        }
     }
 }
 
 #[test]
-fn marked_replicas_alone_cannot_outvote_another() {
-    let marks = [(ONE, MissingData::Unclear), (TWO, MissingData::Unclear)];
-    assert_eq!(verdict(&[&[1, 1, 2]], &marks), Verdict::Alarm);
-}
-
-#[test]
-fn a_transfer_that_changed_nothing_is_not_repeated() {
-    let Verdict::Replace(replaced) = verdict(&many(&[&[1, 1, 2]]), &[]) else {
-        panic!("peer 3 disagrees with the majority");
+fn a_point_is_overwritten_only_on_a_marked_replica_that_independent_ones_outvote() {
+    let mut view = three_replicas();
+    lack(&mut view, THREE, Some(MissingData::Unclear));
+    let may = |view: &ClusterView, hashes: &[u64], is_saved| {
+        let witnesses = witnesses(view, &shard(0), &ClockGaps::default());
+        let points = [(&values(hashes), is_saved)];
+        may_rewrite(view, (&shard(0), THREE), &witnesses, points)
     };
-    assert_eq!(
-        tally(&many(&[&[1, 1, 3]]), &[]).verdict(&replaced),
-        Verdict::Alarm
-    );
-    let pending = tally(&many(&[&[1, 1, 2]]), &[(THREE, MissingData::Points)]);
-    assert_eq!(
-        pending.verdict(&replaced),
-        Verdict::Replace(replaced.clone())
-    );
-    assert!(
-        matches!(
-            tally(&many(&[&[4, 4, 2]]), &[]).verdict(&replaced),
-            Verdict::Replace(_)
+    let whole = || Refusal::NotWhole(shard(0));
+    let changes: Vec<Change> = vec![
+        (|v| lack(v, THREE, None), Refusal::Target(THREE)),
+        (
+            |v| {
+                v.service
+                    .lineages
+                    .entry(shard(0))
+                    .or_default()
+                    .copied(ONE, TWO)
+            },
+            Refusal::NotOutvoted(THREE),
         ),
-        "a new difference"
-    );
+        (|v| unhold(v, 0, TWO), Refusal::NotOutvoted(THREE)),
+        (|v| hold(v, 0, FOUR, true), Refusal::NotOutvoted(THREE)),
+        (|v| hold(v, 0, TWO, false), whole()),
+        (|v| live(v, TWO, unsure()), whole()),
+        (|v| ends(v, TWO), whole()),
+        (
+            |v| (collection(v).transfers).push(transfer(0, ONE, FOUR, Duration::ZERO)),
+            under_way(0, ONE, FOUR),
+        ),
+        (
+            |v| collection(v).resharding = true,
+            Refusal::Resharding(shard(0).collection),
+        ),
+    ];
+    check(&view, |view| may(view, &[1, 1, 2], true), changes);
+    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    for (hashes, is_saved, expected) in [
+        ([1, 1, 2], true, Ok(())),
+        ([1, 1, 0], false, Ok(())),
+        ([1, 1, 2], false, Err(Refusal::NotSaved(THREE))),
+        ([0, 0, 2], false, Err(Refusal::NotSaved(THREE))),
+        ([1, 2, 2], true, Err(Refusal::NotOutvoted(THREE))),
+        ([1, 2, 3], true, Err(Refusal::NotOutvoted(THREE))),
+    ] {
+        assert_eq!(may(&view, &hashes, is_saved), expected, "{hashes:?}");
+    }
 }
 
 #[test]
-fn replicas_are_equal_only_if_every_point_was_seen_equal() {
-    let mut tally = tally(&[&[1, 1]], &[]);
-    assert_eq!(
-        tally.marks(&tally.verdict(&Replaced::new())),
-        [(ONE, None), (TWO, None)].into()
-    );
-    tally.add(
-        &Confirmed {
-            differing: BTreeMap::new(),
-            changing: [7].into(),
-        },
-        u64::to_string,
-    );
-    assert_eq!(tally.verdict(&Replaced::new()), Verdict::Inconclusive);
-    assert_eq!(tally.marks(&Verdict::Inconclusive), ComparedReplicas::new());
+fn saved_points_expire_only_after_seven_full_days() {
+    for (days_ago, expired) in [
+        (None, false),
+        (Some(-9), false),
+        (Some(7), false),
+        (Some(8), true),
+    ] {
+        assert_eq!(is_expired(days_ago), expired, "{days_ago:?}");
+    }
 }
 
 #[test]
-fn a_scan_that_started_before_writes_were_missed_clears_no_mark() {
-    let marks = IncompleteReplicas::from([(ONE, MissingData::Writes), (TWO, MissingData::Unclear)]);
-    let verdict =
-        |at_scan| Tally::new([ONE, TWO].into(), marks.clone(), at_scan).verdict(&Replaced::new());
-    let none = IncompleteReplicas::new();
-    assert_eq!(verdict(&none), Verdict::Inconclusive);
-    assert_eq!(verdict(&marks), Verdict::Equal);
+fn a_saved_point_is_put_back_only_if_no_client_has_changed_it() {
+    for (seen, current, expected) in [
+        ([1, 1, 2], 1, true),
+        ([0, 0, 2], 0, true),
+        ([1, 1, 2], 3, false),
+        ([1, 1, 2], 0, false),
+    ] {
+        let seen: Vec<_> = values(&seen).into_values().collect();
+        let allowed = may_put_back(&seen, values(&[current])[&ONE].as_ref());
+        assert_eq!(allowed, expected, "{seen:?} and {current}");
+    }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn repairs_end_with_the_majority_value_everywhere_and_touch_no_other_point(
-        before in (2..6_usize).prop_flat_map(|n| prop::collection::vec(prop::collection::vec(0..3_u64, n), 1..6)),
-        large: bool,
-    ) {
-        let (mut points, replicas) = (before.clone(), before[0].len());
-        let index = |peer: PeerId| usize::try_from(peer.0 - 1).unwrap();
-        for _ in 0..replicas {
-            let all: Vec<_> = points.iter().map(Vec::as_slice).collect();
-            match verdict(&if large { many(&all) } else { all }, &[]) {
-                Verdict::Replace(outvoted) => {
-                    let source = (1..).map(PeerId).find(|peer| !outvoted.contains_key(peer)).unwrap();
-                    for point in &mut points {
-                        outvoted.keys().for_each(|peer| point[index(*peer)] = point[index(source)]);
-                    }
-                }
-                Verdict::Rewrite(target) => {
-                    for point in &mut points {
-                        if let Some(majority) = vote(&values(point), &IncompleteReplicas::new()) {
-                            point[index(target)] = point[index(majority.source)];
-                        }
-                    }
-                }
-                Verdict::Equal | Verdict::Inconclusive | Verdict::Alarm => break,
-            }
-        }
-        for (before, after) in before.iter().zip(points) {
-            let wins = |value: &&u64| before.iter().filter(|other| other == value).count() * 2 > replicas;
-            let expected = before.iter().find(wins).map_or(before.clone(), |value| vec![*value; replicas]);
-            prop_assert_eq!(after, expected);
-        }
+    fn among_independent_replicas_exactly_the_minority_is_outvoted(point in prop::collection::vec(0..3_u64, 2..6)) {
+        let wins = |value: &&u64| point.iter().filter(|other| other == value).count() * 2 > point.len();
+        let expected = point.iter().find(wins).map(|winner| {
+            let losers = (1..).map(PeerId).zip(&point).filter(|(_, value)| *value != winner);
+            (*winner, losers.map(|(peer, _)| peer).collect())
+        });
+        let majority = vote(&values(&point), &Lineage::default());
+        let actual = majority.map(|it| (point[usize::try_from(it.source.0 - 1).unwrap()], it.outvoted));
+        prop_assert_eq!(actual, expected);
     }
 }

@@ -1,16 +1,15 @@
 //! A drain or a stop keeps the best replica of a shard with marked replicas, and does not block their repair.
 
 use planner::names::ShardId;
-use planner::records::Protection;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::guard::Refusal;
 use planner::repair::missing_writes::MissingData;
 
 use crate::guards::{
-    Change, FOUR, ONE, THREE, TWO, check, collection, ends, hold, live, may, shard, unhold, unsure,
+    Change, FOUR, ONE, THREE, TWO, check, collection, ends, hold, may, shard, unhold,
 };
-use crate::missing_writes::{drain_first, drop_first, incomplete, lack, planned, replicate, short};
+use crate::missing_writes::{drain_first, drop_first, incomplete, lack, planned, short};
 
 /// Like [`incomplete`], but peer 1 is draining and every other peer already holds the shard.
 fn draining_without_target() -> ClusterView {
@@ -23,9 +22,9 @@ fn draining_without_target() -> ClusterView {
 }
 
 #[test]
-fn a_drain_that_waits_for_an_incomplete_replica_does_not_block_its_rebuild() {
+fn a_drain_without_a_target_waits_until_an_incomplete_replica_is_repaired() {
     let mut view = draining_without_target();
-    assert_eq!(planned(&view), Some(replicate(ONE, TWO)));
+    assert_eq!(planned(&view), None);
     lack(&mut view, TWO, None);
     assert_eq!(planned(&view), Some(drop_first()));
 }
@@ -96,30 +95,24 @@ fn the_only_complete_replica_moves_off_a_stopping_task() {
 }
 
 #[test]
-fn a_rebuild_does_not_leave_the_shard_only_on_a_draining_task_that_ecs_may_stop() {
+fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     let mut view = draining_without_target();
-    collection(&mut view).factor = 2;
-    unhold(&mut view, 0, FOUR);
-    assert_eq!(
-        may(&view, replicate(ONE, TWO)),
-        Err(Refusal::NotWhole(shard(0)))
-    );
-    view.peers.get_mut(&ONE).unwrap().details.protection = Some(Protection::Held);
-    assert_eq!(may(&view, replicate(ONE, TWO)), Ok(()));
-}
-
-#[test]
-fn a_replica_is_not_rebuilt_while_a_draining_holder_stops_or_is_unreachable() {
-    let whole = || Refusal::NotWhole(shard(0));
-    let changes: Vec<Change> = vec![
-        (|v| ends(v, ONE), whole()),
-        (|v| live(v, ONE, unsure()), whole()),
-    ];
-    check(
-        &draining_without_target(),
-        |view| may(view, replicate(FOUR, TWO)),
-        changes,
-    );
+    lack(&mut view, TWO, None);
+    for peer in view.peers.values_mut() {
+        peer.details.compares = true;
+    }
+    let lineage = view.service.lineages.entry(shard(0)).or_default();
+    lineage.copied(ONE, TWO);
+    let copied: fn(&mut ClusterView) = |v| {
+        let lineage = v.service.lineages.get_mut(&shard(0)).unwrap();
+        lineage.copied(TWO, FOUR);
+    };
+    let changes: Vec<Change> = vec![(copied, Refusal::NotCompared(shard(0)))];
+    check(&view, |view| may(view, drop_first()), changes);
+    // No comparison would end the wait.
+    copied(&mut view);
+    view.peers.get_mut(&TWO).unwrap().details.compares = false;
+    assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
 const MARKS: [Option<MissingData>; 4] = [
@@ -150,9 +143,9 @@ fn with_any_marks_a_drain_keeps_the_best_replica_and_ends_if_that_one_is_complet
             let steps = (0..10).take_while(|_| advance(&mut view)).count();
             let after = view.shard(&shard(0)).unwrap();
             let story = format!("{before:?} became {after:?} in {steps} steps");
-            assert!(steps < 10 && best_mark(&view) == best, "{story}");
+            let may_stay = best.is_some() && !is_active;
             assert!(
-                best.is_some() || !after.replicas.contains_key(&ONE),
+                steps < 10 && (may_stay || !after.replicas.contains_key(&ONE)),
                 "{story}"
             );
         }
@@ -168,9 +161,10 @@ fn best_mark(view: &ClusterView) -> Option<MissingData> {
         .unwrap()
 }
 
-/// Completes the next planned change of a replica, or else a comparison. Returns whether anything changed.
+/// Completes the next planned change of a replica, which must keep the best one, or else a comparison. Returns whether
+/// anything changed.
 fn advance(view: &mut ClusterView) -> bool {
-    let action = planned(view);
+    let (action, best) = (planned(view), best_mark(view));
     let replicas = &mut collection(view)
         .shards
         .get_mut(&ShardId(0))
@@ -186,14 +180,12 @@ fn advance(view: &mut ClusterView) -> bool {
             replicas.insert(to, moved);
         }
         _ => {
-            // A comparison needs every replica to be Active, and no vote counts while one is behind.
-            let votes =
-                |it: &Replica| it.is_active() && it.missing_data != Some(MissingData::Writes);
-            let compares = replicas.values().all(votes)
-                && replicas.values().any(|it| it.missing_data.is_none());
+            // A comparison needs every replica to be Active.
+            let compares = replicas.values().all(Replica::is_active);
             let mut marked = replicas.values_mut().filter(|_| compares);
             return marked.any(|it| it.missing_data.take().is_some());
         }
     }
+    assert_eq!(best_mark(view), best);
     true
 }

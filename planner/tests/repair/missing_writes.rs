@@ -1,28 +1,25 @@
-//! Replicas with missing writes are detected by their clocks, are not used as a source, and are rebuilt only while all
-//! other replicas are healthy.
+//! Replicas with missing writes are detected by their clocks, and are not used as a source.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::observed::Observed;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Pause};
+use planner::repair::cluster_view::ClusterView;
 use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
-use planner::repair::guard::{Refusal, may_rewrite};
+use planner::repair::guard::Refusal;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ComparedReplicas, IncompleteReplicas, MissingData, Ticks, behind, lacking, needs_counts,
-    remember, without_interrupted_writes,
+    ComparedReplicas, MissingData, Ticks, behind, lacking, remember, short_of_points,
+    without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{
-    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dead, factor_not_reported, good, hold,
-    live, may, remembered, shard, transfer, under_way, unhold, unsure,
+    FOUR, LONG, ONE, THREE, TWO, collection, dead, good, hold, live, may, shard, unhold, unsure,
 };
 
 /// Builds the clocks of the replicas on peers 1, 2, …, each from the newest ticks of the writing peers 7 and 8.
@@ -66,30 +63,31 @@ fn a_stable_older_tick_means_a_missing_write() {
 }
 
 #[test]
-fn replicas_are_marked_as_behind_only_if_a_complete_one_exists() {
+fn a_write_that_only_a_minority_has_condemns_no_replica() {
     let lacking =
-        |behind: &[PeerId]| lacking(&behind.iter().copied().collect(), &counts(&[5, 5, 4]), 3);
-    assert_eq!(lacking(&[THREE]), [(THREE, MissingData::Writes)].into());
-    assert_eq!(
-        lacking(&[ONE, TWO, THREE]),
-        IncompleteReplicas::new(),
-        "none is complete"
-    );
-    assert_eq!(
-        lacking(&[]),
-        IncompleteReplicas::new(),
-        "counts alone prove nothing"
-    );
+        |behind: &[PeerId], replicas| lacking(&behind.iter().copied().collect(), replicas);
+    let third: ComparedReplicas = [(THREE, Some(MissingData::Writes))].into();
+    assert_eq!(lacking(&[THREE], 3), third);
+    assert_eq!(lacking(&[THREE], 2), third);
+    for behind in [&[ONE, TWO][..], &[ONE, TWO, THREE], &[]] {
+        assert_eq!(lacking(behind, 3), ComparedReplicas::new(), "{behind:?}");
+    }
 }
 
 #[test]
-fn missing_writes_are_remembered_although_later_ones_hide_them() {
+fn writes_between_two_counts_do_not_make_a_replica_short_of_points() {
+    let short = |first, second| short_of_points(&[counts(first), counts(second)]);
+    assert_eq!(short(&[10, 11, 12], &[13, 14, 15]), [].into());
+    assert_eq!(short(&[15, 14, 13], &[12, 11, 10]), [].into());
+    assert_eq!(short(&[10, 5, 12], &[13, 8, 15]), [TWO].into());
+}
+
+#[test]
+fn a_mark_lasts_until_the_content_is_equal() {
     let known = [(ONE, MissingData::Writes), (TWO, MissingData::Points)].into();
     assert_eq!(remember(&known, &ComparedReplicas::new()), known);
-    assert_eq!(
-        remember(&known, &[(ONE, None), (TWO, None)].into()),
-        [(ONE, MissingData::Writes)].into()
-    );
+    let equal = [(ONE, None), (TWO, None)].into();
+    assert_eq!(remember(&known, &equal), [].into());
     let found = [
         (ONE, Some(MissingData::Unclear)),
         (TWO, Some(MissingData::Unclear)),
@@ -103,26 +101,6 @@ fn missing_writes_are_remembered_although_later_ones_hide_them() {
         (THREE, MissingData::Points),
     ];
     assert_eq!(remember(&known, &found), all.into());
-}
-
-/// The third replica is missing points, but it alone received a write from a peer that died before replicating it.
-#[test]
-fn good_replicas_are_not_rebuilt_from_one_with_a_newer_tick_but_missing_points() {
-    let behind = [ONE, TWO].into();
-    assert!(needs_counts(&behind, 3) && !needs_counts(&[ONE].into(), 3));
-    let writes = [(ONE, MissingData::Writes), (TWO, MissingData::Writes)];
-    let with_third = |lack| writes.into_iter().chain([(THREE, lack)]).collect();
-    let doubted: IncompleteReplicas = with_third(MissingData::Unclear);
-    assert_eq!(lacking(&behind, &counts(&[100, 100, 91]), 3), doubted);
-    assert_eq!(
-        lacking(&behind, &counts(&[100, 100, 101]), 3),
-        writes.into()
-    );
-    // Points are not counted under write load, so this comparison proves nothing about the third replica.
-    let found = writes.map(|(peer, lack)| (peer, Some(lack))).into();
-    for lack in [MissingData::Points, MissingData::Unclear] {
-        assert_eq!(remember(&[(THREE, lack)].into(), &found), with_third(lack));
-    }
 }
 
 fn look(divergence: &mut Divergence, seen: &[[u64; 2]]) -> Option<DivergenceState> {
@@ -229,107 +207,21 @@ pub fn replicate(from: PeerId, to: PeerId) -> RepairAction {
     RepairAction::Replicate { shard, from, to }
 }
 
+/// A transfer would also destroy the values that only this replica has.
 #[test]
-fn an_incomplete_replica_is_rebuilt_only_while_all_others_are_healthy() {
-    let complete = || Refusal::NotWhole(shard(0));
-    let changes: Vec<Change> = vec![
-        (|v| lack(v, TWO, None), Refusal::Target(TWO)),
-        (
-            |v| lack(v, TWO, Some(MissingData::Unclear)),
-            Refusal::Target(TWO),
-        ),
-        (
-            |v| lack(v, ONE, Some(MissingData::Unclear)),
-            Refusal::Outdone(ONE),
-        ),
-        (|v| hold(v, 0, FOUR, false), complete()),
-        (|v| unhold(v, 0, FOUR), complete()),
-        (|v| live(v, FOUR, unsure()), complete()),
-        (
-            |v| v.peers.get_mut(&FOUR).unwrap().details.ending = true,
-            complete(),
-        ),
-        (remembered, factor_not_reported()),
-        (|v| v.age = LONG, Refusal::Stale(LONG)),
-        (|v| live(v, ONE, unsure()), Refusal::Source(ONE)),
-        (
-            |v| {
-                collection(v)
-                    .transfers
-                    .push(transfer(1, ONE, TWO, Duration::ZERO))
-            },
-            under_way(1, ONE, TWO),
-        ),
-    ];
-    check(
-        &incomplete(),
-        |view| may(view, replicate(ONE, TWO)),
-        changes,
-    );
-}
-
-#[test]
-fn points_are_rewritten_only_on_a_marked_replica_while_all_others_take_writes() {
-    let mut view = incomplete();
-    lack(&mut view, TWO, Some(MissingData::Unclear));
-    let whole = || Refusal::NotWhole(shard(0));
-    let (owner, reason) = (String::new(), String::new());
-    let changes: Vec<Change> = vec![
-        (|v| lack(v, TWO, None), Refusal::Target(TWO)),
-        (
-            |v| lack(v, ONE, Some(MissingData::Unclear)),
-            Refusal::Outdone(ONE),
-        ),
-        (|v| lack(v, FOUR, Some(MissingData::Writes)), whole()),
-        (|v| hold(v, 0, FOUR, false), whole()),
-        (|v| unhold(v, 0, FOUR), whole()),
-        (|v| live(v, FOUR, unsure()), whole()),
-        (
-            |v| v.peers.get_mut(&FOUR).unwrap().details.ending = true,
-            whole(),
-        ),
-        (
-            |v| {
-                collection(v)
-                    .transfers
-                    .push(transfer(0, ONE, THREE, Duration::ZERO))
-            },
-            under_way(0, ONE, THREE),
-        ),
-        (
-            |v| collection(v).resharding = true,
-            Refusal::Resharding(shard(0).collection),
-        ),
-        (
-            |v| v.commits = Observed::Known(false),
-            Refusal::NotCommitting,
-        ),
-        (
-            |v| {
-                v.paused = Some(Pause {
-                    owner: String::new(),
-                    reason: String::new(),
-                })
-            },
-            Refusal::Paused { owner, reason },
-        ),
-    ];
-    check(
-        &view,
-        |view| may_rewrite(view, &shard(0), ONE, TWO),
-        changes,
-    );
-    view.peers.get_mut(&FOUR).unwrap().leaving = true;
-    let during_a_drain = may_rewrite(&view, &shard(0), ONE, TWO);
-    assert_eq!(during_a_drain, Ok(()));
-}
-
-#[test]
-fn no_replica_is_rebuilt_when_none_is_complete() {
-    let mut view = incomplete();
-    lack(&mut view, ONE, Some(MissingData::Unclear));
-    lack(&mut view, FOUR, Some(MissingData::Unclear));
-    assert_eq!(may(&view, replicate(ONE, TWO)), Err(Refusal::Outdone(ONE)));
+fn an_active_replica_is_never_replaced_by_a_transfer() {
+    for mark in [
+        MissingData::Unclear,
+        MissingData::Points,
+        MissingData::Writes,
+    ] {
+        let mut view = incomplete();
+        view.peers.remove(&THREE);
+        collection(&mut view).shards.remove(&ShardId(1));
+        lack(&mut view, TWO, Some(mark));
+        assert_eq!(may(&view, replicate(ONE, TWO)), Err(Refusal::Target(TWO)));
+        assert_eq!(planned(&view), None);
+    }
 }
 
 /// The shard lost a replica in zone c, where a new task has started. The only remaining replica in that zone is
@@ -376,16 +268,6 @@ fn an_incomplete_replica_is_no_source_while_a_complete_one_may_return() {
     assert_eq!(may(&view, shift), Err(Refusal::Outdone(TWO)));
     live(&mut view, ONE, dead(LONG));
     assert_eq!(may(&view, replicate(TWO, FOUR)), Ok(()), "better than none");
-}
-
-#[test]
-fn the_plan_rebuilds_an_incomplete_replica_from_a_complete_one() {
-    let mut view = incomplete();
-    view.peers.remove(&THREE);
-    collection(&mut view).shards.remove(&ShardId(1));
-    assert_eq!(planned(&view), Some(replicate(ONE, TWO)));
-    lack(&mut view, TWO, Some(MissingData::Unclear));
-    assert_eq!(planned(&view), None, "an operator must decide");
 }
 
 #[test]

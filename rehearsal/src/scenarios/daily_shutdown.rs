@@ -40,7 +40,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 setup(dry_run);
                 dry_run.env.extend([
                     ("ENTRYPOINT_REPAIR", "dry-run".to_owned()),
-                    ("ENTRYPOINT_BACKUP_INTERVAL", "6s".to_owned()),
+                    // Verification reads only from 20 s after a backup.
+                    ("ENTRYPOINT_BACKUP_INTERVAL", "40s".to_owned()),
                     ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
                 ]);
             },

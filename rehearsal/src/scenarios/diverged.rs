@@ -1,16 +1,22 @@
 //! Checks that an Active replica with missing writes is detected even though its point count is correct, that it is not
-//! used as a transfer source when another replica is lost, and that it is then rebuilt.
+//! used as a transfer source when another replica is lost, and that it is repaired.
 //!
 //! The fault rolls a shard's directory back to an earlier state. Qdrant loads it and reports it as Active (conformance
 //! test `an_older_copy_stays_active`). [`content`] covers replicas whose clocks agree.
 
+mod clocks;
 mod content;
+mod saved;
+mod shard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, bail};
 
+use self::clocks::{ahead, all_marked};
+use self::content::{contended, each_outvoted, limits, no_majority, outvoted, resumed};
+use self::saved::{copied, overwritten};
 use super::prelude::*;
 use super::repairing;
 use crate::observe::ask;
@@ -23,31 +29,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     name: "diverged",
     about: "replicas differ in their clocks or points: they are repaired, or an alarm names the points",
     cases: &[
-        Case {
-            name: "",
-            setup,
-            run: |world| Box::pin(run(world)),
-        },
-        Case {
-            name: "outvoted",
-            setup,
-            run: |world| Box::pin(content::outvoted(world)),
-        },
-        Case {
-            name: "each-outvoted",
-            setup,
-            run: |world| Box::pin(content::each_outvoted(world)),
-        },
-        Case {
-            name: "no-majority",
-            setup,
-            run: |world| Box::pin(content::no_majority(world)),
-        },
-        Case {
-            name: "contended",
-            setup,
-            run: |world| Box::pin(content::contended(world)),
-        },
+        case!("", setup, run, true),
+        case!("rolled-back", setup, run, false),
+        case!("outvoted", setup, outvoted),
+        case!("each-outvoted", setup, each_outvoted),
+        case!("no-majority", setup, no_majority),
+        case!("contended", setup, contended),
+        case!("limits", setup, limits),
+        case!("resumed", setup, resumed),
+        case!("copied", setup, copied),
+        case!("overwritten", setup_with_failures, overwritten),
+        case!("interrupted", setup, ahead, 1),
+        case!("unacknowledged", setup, ahead, 60),
+        case!("all-marked", setup, all_marked),
     ],
 };
 
@@ -58,15 +52,20 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(events);
 }
 
+fn setup_with_failures(failing: &mut Setup) {
+    setup(failing);
+    failing.allowed.events.push("heal.failed");
+}
+
 const ONE_SHARD: Wanted = Wanted {
     shards: 1,
     copies: 3,
 };
-/// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. Repair
-/// takes two transfers, the first of which may stall on a dead peer's address (docs/qdrant.md).
+/// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. A transfer
+/// before the repair may stall on a dead peer's address (docs/qdrant.md).
 const DIVERGENCE_TIMEOUT: Duration = timing::REPAIRED;
 
-async fn run(world: &World) -> Result<(), Failure> {
+async fn run(world: &World, another_dies: bool) -> Result<(), Failure> {
     form(world).await?;
     let (leader, since) = (world.leader()?, world.timeline.now());
     world
@@ -123,29 +122,13 @@ async fn run(world: &World) -> Result<(), Failure> {
     let peer = peer.peer_id;
 
     let since = world.timeline.now();
-    // Mark the task as faulted, so that rebuilding its replica does not count as a violation.
-    world.repairing.harm(older);
-    world.kill(other, "it holds an up-to-date replica").await?;
-    ask::pause(&leader, false).await?;
-    let watcher = world.watcher()?;
-    let transfer = || {
-        let look = watcher.latest();
-        look.transfers()
-            .into_iter()
-            .next()
-            .map(|(_, transfer)| transfer.clone())
-    };
-    let first = world.aim("a transfer", timing::REPAIRED, transfer).await?;
-    if [first.from, first.to].contains(&peer) {
-        let what = "the lost replica is rebuilt first, from an up-to-date source";
-        return Err(Failure::new(
-            what,
-            format!("{first:?} involves peer {peer}, which is missing writes"),
-        ));
+    match another_dies {
+        true => replace_and_decide(world, &leader, other, peer).await?,
+        false => ask::pause(&leader, false).await?,
     }
     nothing_differs(world).await?;
     world
-        .repaired("a task with a replica died", since, world.size())
+        .repaired("a replica missed writes", since, world.size())
         .await?;
     for task in self::holders(world)? {
         let points = rest.copy(&task, repairing::COLLECTION, 0).await;
@@ -156,6 +139,39 @@ async fn run(world: &World) -> Result<(), Failure> {
             return Err(Failure::new("every replica has every write", detail));
         }
     }
+    Ok(())
+}
+
+/// Kills the holder of an up-to-date replica. Its replacement must not be copied from the `stale` one. That leaves one
+/// witness on each side, so an operator decides.
+async fn replace_and_decide(
+    world: &World,
+    leader: &Arc<Task>,
+    holder: &Arc<Task>,
+    stale: u64,
+) -> Result<(), Failure> {
+    world.kill(holder, "it holds an up-to-date replica").await?;
+    ask::pause(leader, false).await?;
+    let watcher = world.watcher()?;
+    let transfer = || {
+        let look = watcher.latest();
+        look.transfers()
+            .into_iter()
+            .next()
+            .map(|(_, transfer)| transfer.clone())
+    };
+    let first = world.aim("a transfer", timing::REPAIRED, transfer).await?;
+    if [first.from, first.to].contains(&stale) {
+        let what = "the lost replica is rebuilt from an up-to-date source";
+        return Err(Failure::new(
+            what,
+            format!("{first:?} involves peer {stale}, which is missing writes"),
+        ));
+    }
+    // The source and its copy have the same values, which are saved from one of them.
+    let up_to_date = first.from.min(first.to);
+    let entry = saved::entry(leader, "no_majority", up_to_date).await?;
+    saved::put_back(leader, &entry).await?;
     Ok(())
 }
 

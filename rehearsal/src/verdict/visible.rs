@@ -48,7 +48,22 @@ const FAULT_METRICS: &[(&str, &[&str])] = &[
             "crash-loop-one",
         ],
     ),
-    ("entrypoint_shards_diverged", &["diverged"]),
+    (
+        "entrypoint_shards_diverged",
+        &[
+            "diverged/",
+            "diverged/rolled-back",
+            "diverged/outvoted",
+            "diverged/each-outvoted",
+            "diverged/no-majority",
+            "diverged/contended",
+            "diverged/limits",
+            "diverged/copied",
+            "diverged/overwritten",
+            "diverged/interrupted",
+            "diverged/unacknowledged",
+        ],
+    ),
     ("entrypoint_sets_bad", &["corrupt-backup"]),
     (
         r#"entrypoint_events_total{event="generation.abandoned"}"#,

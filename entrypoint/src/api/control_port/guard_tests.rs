@@ -51,6 +51,8 @@ const TABLE: &[(&str, &str, Passes)] = &[
     ("GET", "/v1/sets", READ),
     ("GET", "/v1/backup-requests/{token}", READ),
     ("GET", "/v1/restores", READ),
+    ("GET", "/v1/saved-points", READ),
+    ("POST", "/v1/saved-points", MANAGE),
     ("POST", "/v1/canary", MANAGE),
     ("POST", "/v1/pause", MANAGE),
     ("DELETE", "/v1/pause", MANAGE),

@@ -40,7 +40,7 @@ pub(super) async fn digests(
         return refusal;
     }
     let uri = shared.shared_status.borrow().status.uri.parse();
-    let page = async { anyhow::Ok(digest::page(&shared.qdrant.at(uri?), &request).await?) };
+    let page = async { digest::page(shared.qdrant.at(uri?), request).await };
     match page.await {
         Ok(page) => Json(page).into_response(),
         Err(error) => (StatusCode::BAD_GATEWAY, format!("{error:#}\n")).into_response(),

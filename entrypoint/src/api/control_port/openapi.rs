@@ -9,6 +9,7 @@ use super::guard::Policy;
 use super::limits::{BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, STORE_READS_PER_MINUTE};
 use super::{
     access, catalog_routes, changes, overview_routes, pause_routes, restore_routes, routes,
+    saved_points_routes,
 };
 
 #[derive(OpenApi)]
@@ -29,6 +30,8 @@ use super::{
         overview_routes::canary,
         pause_routes::set_pause,
         pause_routes::end_pause,
+        saved_points_routes::saved_points,
+        saved_points_routes::put_points_back,
     )
 )]
 struct Api;

@@ -26,6 +26,7 @@ use crate::canary::Canary;
 use crate::config::Secret;
 use crate::log::recent_events;
 use crate::platform::tls::Tls;
+use crate::repair::saved_points::SavedPoints;
 use crate::repair::shown_plan;
 
 /// The timeout of a forwarded request that the leader serves from memory.
@@ -43,6 +44,7 @@ pub(crate) struct Monitoring {
     /// Whether Qdrant accepts JWTs, and therefore the management API too.
     pub jwt_rbac: bool,
     pub changes: ChangeLog,
+    pub saved_points: SavedPoints,
     pub canary: Canary,
     /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantMetrics,

@@ -9,7 +9,7 @@ use axum::routing::{self, MethodRouter};
 use super::guard::{self, Policy};
 use super::{
     Shared, access, catalog_routes, changes, health_routes, internal_routes, openapi,
-    overview_routes, pause_routes, restore_routes,
+    overview_routes, pause_routes, restore_routes, saved_points_routes,
 };
 use crate::api::grpc_health;
 use crate::backup::restore::loader;
@@ -63,6 +63,8 @@ pub(super) fn all() -> Vec<Route> {
         get("/v1/restores", Read, restore_routes::progress),
         post("/v1/restores", Manage, restore_routes::start),
         delete("/v1/restores", Manage, restore_routes::cancel),
+        get("/v1/saved-points", ReadStore, saved_points_routes::saved_points),
+        post("/v1/saved-points", Manage, saved_points_routes::put_points_back),
 
         get("/v1/hello", Internal, internal_routes::report),
         post(digest::ROUTE, Internal, internal_routes::digests),

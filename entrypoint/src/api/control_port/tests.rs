@@ -61,6 +61,10 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
         jwt_rbac: true,
         // No directory can be created below a file, so this store always fails.
         changes: ChangeLog::new(Arc::new(DirectoryStore::new("/dev/null/store")), TIMEOUT),
+        saved_points: crate::repair::saved_points::tests::open(
+            "/dev/null/store".as_ref(),
+            "password",
+        ),
         canary: crate::canary::Canary::new(
             qdrant.clone(),
             crate::config::Period::Off,
@@ -427,22 +431,20 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
 
 #[tokio::test]
 async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
-    for (env, expected) in [
-        (vec![], "ENTRYPOINT_BACKUP_INTERVAL is off"),
-        (
-            vec![
-                ("ENTRYPOINT_BACKUP_INTERVAL", "15m"),
-                ("ENTRYPOINT_REPAIR", "dry-run"),
-            ],
-            "dry-run",
-        ),
+    let dry_run = [
+        ("ENTRYPOINT_BACKUP_INTERVAL", "15m"),
+        ("ENTRYPOINT_REPAIR", "dry-run"),
+    ];
+    for (env, expected, says) in [
+        (&[][..], 409, "ENTRYPOINT_BACKUP_INTERVAL is off"),
+        (&dry_run, 202, "token"),
     ] {
         let (client, keys) = qdrant().await;
-        let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, &env).await;
+        let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, env).await;
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
-        assert_eq!(code, 409, "{text}");
-        assert!(text.contains(expected), "{text}");
-        assert!(keys.lock().unwrap().is_empty());
+        assert_eq!(code, expected, "{text}");
+        assert!(text.contains(says), "{text}");
+        assert_eq!(keys.lock().unwrap().is_empty(), code == 409);
     }
     let (client, keys) = qdrant().await;
     let until = jiff::Timestamp::now() + Duration::from_secs(60);

@@ -9,20 +9,26 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::repair::content::{PointDigest, Sketch};
-use qdrant_api::{Client, Error, ErrorKind, PointId, WholePoint};
+use qdrant_api::{Client, Error, PointId, WholePoint};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use crate::platform::priority;
 
 /// The control port route that serves page digests.
 pub(crate) const ROUTE: &str = "/v1/digests";
 /// The timeout for reading one page of points.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The stack of the hashing thread, which recurses into nested payloads.
+const STACK: usize = 8 << 20;
 /// The maximum number of points in a page.
-const MAX_POINTS: u32 = 512;
+pub(super) const MAX_POINTS: u32 = 512;
 
 /// The tolerated error, relative to the vector's length, for each named vector that Qdrant may re-encode.
-pub(super) type Tolerances = BTreeMap<String, f64>;
+pub(crate) type Tolerances = BTreeMap<String, f64>;
 
 /// The body of a request to [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,22 +58,32 @@ pub(crate) struct PageDigest {
 
 /// Reads and hashes one page. `client` connects to the internal port of the local Qdrant.
 ///
+/// Decoding and hashing take longer than Qdrant's read, so they run on a thread that yields to searches, and that does
+/// not hold up the reconcile loop.
+///
 /// # Errors
-/// The request to Qdrant failed.
-pub(crate) async fn page(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
+/// The request to Qdrant failed, or no thread can be started.
+pub(crate) async fn page(client: Client, request: PageRequest) -> anyhow::Result<PageDigest> {
+    let (runtime, (sender, result)) = (Handle::current(), oneshot::channel());
+    let thread = std::thread::Builder::new().name("digest".to_owned());
+    thread.stack_size(STACK).spawn(move || {
+        priority::lower(priority::BACKGROUND);
+        // Fails only if the leader has stopped waiting.
+        drop(sender.send(runtime.block_on(read_and_hash(&client, &request))));
+    })?;
+    Ok(result.await??)
+}
+
+async fn read_and_hash(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
     let client = client.with_timeout(TIMEOUT);
     let (collection, shard) = (&request.shard.collection.0, request.shard.shard.0);
-    let mut limit = NonZeroU32::new(request.limit.get().min(MAX_POINTS)).unwrap_or(NonZeroU32::MIN);
-    let page = loop {
-        let page = client
-            .scroll_replica(collection, shard, request.offset.as_ref(), limit)
-            .await;
-        let too_large = |error: &Error| matches!(error.kind(), ErrorKind::TooLarge { .. });
-        match NonZeroU32::new(limit.get() / 2) {
-            Some(half) if page.as_ref().is_err_and(too_large) => limit = half,
-            _ => break page?,
-        }
+    let read = |limit: usize| {
+        let limit = u32::try_from(limit).ok().and_then(NonZeroU32::new);
+        let limit = limit.unwrap_or(NonZeroU32::MIN);
+        client.scroll_replica(collection, shard, request.offset.as_ref(), limit)
     };
+    let most = request.limit.get().min(MAX_POINTS) as usize;
+    let (_, page) = super::largest_read(most, read).await?;
     let (mut all, mut points) = (Vec::new(), Vec::new());
     for point in &page.points {
         let digest = digest(point, &request.tolerances);
@@ -116,7 +132,7 @@ struct Canonical {
     components: Vec<f32>,
 }
 
-fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest {
+pub(crate) fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest {
     let mut canonical = Canonical::default();
     match &point.id {
         PointId::Num(number) => canonical.word(b'i', *number),

@@ -1,14 +1,15 @@
 //! Compares the replicas of every shard point by point, on the leader, and repairs differences.
 //!
-//! Each shard has its own loop ([`shard`]); all loops share one [`throttle`]. `planner::repair::content` makes
-//! the decisions.
+//! Each shard has its own loop ([`shard`]), and each node has a budget for reads ([`throttle`]).
+//! `planner::repair::content` makes the decisions.
 
 pub(crate) mod digest;
-mod marks;
+mod loops;
 mod ranges;
 mod reader;
-mod rewrite;
-mod rules;
+pub(super) mod rules;
+mod saver;
+mod settle;
 mod shard;
 mod throttle;
 
@@ -19,20 +20,21 @@ use std::time::{Duration, Instant};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardRef};
 use planner::repair::cluster_view::ClusterView;
-use qdrant_api::Client;
-use tokio_util::task::AbortOnDropHandle;
+use qdrant_api::{Client, ErrorKind, PointId};
 
+use self::loops::ShardLoops;
 use self::rules::Rules;
 use self::throttle::{Priority, Throttle};
 use super::Findings;
 use super::compare_copies::{FEW, SOON, UNHURRIED};
+use super::saved_points::{SavedPoints, StoreOwner};
 use crate::config::RepairMode;
 use crate::platform::discovery::Prober;
 use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::runtime::cluster::observe_cluster;
-use crate::runtime::leader::{LeaderJob, Leadership, Next};
-use crate::runtime::status::{SharedStatus, Status};
+use crate::runtime::leader::{LeaderJob, Leadership};
+use crate::runtime::status::{Cluster, SharedStatus, Status};
 
 /// The longest wait before a failed read is retried, or a new shard is noticed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -48,6 +50,7 @@ pub(crate) struct ContentVerifier {
     interval: Duration,
     mode: RepairMode,
     findings: Findings,
+    saved_points: SavedPoints,
     leadership: Leadership,
     throttle: Throttle,
     rules: Mutex<BTreeMap<CollectionName, (Instant, Rules)>>,
@@ -61,6 +64,7 @@ impl ContentVerifier {
         interval: Duration,
         mode: RepairMode,
         findings: Findings,
+        saved_points: SavedPoints,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -69,6 +73,7 @@ impl ContentVerifier {
             interval,
             mode,
             findings,
+            saved_points,
             leadership,
             throttle: Throttle::default(),
             rules: Mutex::default(),
@@ -77,18 +82,15 @@ impl ContentVerifier {
 
     /// Creates the job that runs the comparisons for one term of this task as leader.
     pub(crate) fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
-        ShardLoops {
-            verifier: Arc::clone(self),
-            loops: BTreeMap::new(),
-        }
+        ShardLoops::new(Arc::clone(self))
     }
 
-    fn supervise(
-        self: &Arc<Self>,
-        loops: &mut BTreeMap<ShardRef, AbortOnDropHandle<()>>,
-        shards: &BTreeSet<ShardRef>,
-    ) {
-        loops.retain(|shard, _| shards.contains(shard));
+    /// Keeps the state and the metrics of exactly these shards.
+    fn retain(&self, shards: &BTreeSet<ShardRef>) {
+        self.findings.retain(|shard| shards.contains(shard));
+        if let Some(cluster) = self.cluster() {
+            (self.throttle).retain(|peer| cluster.view.peers.contains_key(&peer));
+        }
         let collections: BTreeSet<_> = shards.iter().map(|shard| &shard.collection).collect();
         self.cached_rules()
             .retain(|name, _| collections.contains(name));
@@ -105,24 +107,36 @@ impl ContentVerifier {
                     .or_insert_with(Instant::now);
             }
         });
-        for shard in shards {
-            loops.entry(shard.clone()).or_insert_with(|| {
-                let verify = shard::verify(Arc::clone(self), shard.clone());
-                AbortOnDropHandle::new(tokio::spawn(verify))
-            });
-        }
     }
 
-    /// Returns the shards that have several replicas, or `None` while a repair is in progress or the controller cannot
-    /// read all collections.
-    fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
+    /// The controller's latest view.
+    fn cluster(&self) -> Option<Arc<Cluster>> {
         let shared_status = self.findings.shared_status.borrow();
-        let cluster = shared_status
-            .status
-            .controller
-            .cluster
-            .as_ref()
-            .filter(|_| shared_status.status.controller.complete)?;
+        shared_status.status.controller.cluster.clone()
+    }
+
+    fn store_owner(&self) -> StoreOwner {
+        let status = &self.findings.shared_status.borrow().status;
+        (status.task.clone(), status.store_id.clone())
+    }
+
+    fn is_transferring(&self) -> bool {
+        (self.cluster()).is_some_and(|cluster| cluster.view.transfers().next().is_some())
+    }
+
+    /// Whether a replica of the shard is marked or was copied, which only a comparison ends.
+    fn is_doubted(&self, shard: &ShardRef) -> bool {
+        self.cluster().is_some_and(|cluster| {
+            let replicas = cluster.view.shard(shard).into_iter();
+            let mut replicas = replicas.flat_map(|it| it.replicas.values());
+            cluster.view.service.lineages.contains_key(shard)
+                || replicas.any(|replica| replica.missing_data.is_some())
+        })
+    }
+
+    /// Returns the shards that have several replicas, or `None` if the controller cannot read all collections.
+    fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
+        let cluster = self.cluster().filter(|it| it.view.unknown().is_none())?;
         let shards = cluster.view.known().flat_map(|(name, collection)| {
             let replicated = collection
                 .shards
@@ -139,13 +153,7 @@ impl ContentVerifier {
     /// The delay between two full comparisons of a shard. It grows with the number of collections, to keep the load on
     /// an idle cluster low.
     fn rest(&self) -> Duration {
-        let shared_status = self.findings.shared_status.borrow();
-        let collections = shared_status
-            .status
-            .controller
-            .cluster
-            .as_ref()
-            .map_or(0, |cluster| cluster.view.known().count());
+        let collections = (self.cluster()).map_or(0, |cluster| cluster.view.known().count());
         let beyond = u32::try_from(collections.saturating_sub(FEW)).unwrap_or(u32::MAX);
         self.interval.max(UNHURRIED.saturating_mul(beyond))
     }
@@ -155,18 +163,20 @@ impl ContentVerifier {
         self.interval.min(SOON)
     }
 
-    async fn retry_pause(&self) {
-        tokio::time::sleep(self.interval.min(RETRY)).await;
+    fn retry(&self) -> Duration {
+        self.interval.min(RETRY)
     }
 
     /// Waits until the shard can be compared.
     async fn wait_for_replicas(&self, shard: &ShardRef) -> Replicas {
+        let mut shared_status = self.findings.shared_status.subscribe();
         loop {
-            let replicas = comparable(&self.findings.shared_status.borrow(), shard);
+            let replicas = comparable(&shared_status.borrow_and_update(), shard);
             if let Some(replicas) = replicas {
                 return replicas;
             }
-            self.retry_pause().await;
+            // The channel stays open, because `findings` holds a sender.
+            drop(shared_status.changed().await);
         }
     }
 
@@ -203,7 +213,7 @@ impl ContentVerifier {
         &self,
         collection: &CollectionName,
         max_age: Duration,
-        priority: Priority,
+        (replicas, priority): (&Replicas, Priority),
     ) -> anyhow::Result<Rules> {
         let cached = || {
             let cached = self.cached_rules().get(collection).cloned();
@@ -224,7 +234,7 @@ impl ContentVerifier {
                 .insert(collection.clone(), (Instant::now(), rules.clone()));
             Ok(rules)
         };
-        self.throttle.run(priority, read).await
+        self.throttle.run(replicas, priority, read).await
     }
 
     fn cached_rules(&self) -> MutexGuard<'_, BTreeMap<CollectionName, (Instant, Rules)>> {
@@ -242,29 +252,26 @@ impl ContentVerifier {
     }
 }
 
-/// Keeps one loop running for each replicated shard.
-struct ShardLoops {
-    verifier: Arc<ContentVerifier>,
-    loops: BTreeMap<ShardRef, AbortOnDropHandle<()>>,
+/// Calls `read` for `most` points, and for ever fewer while its response is too large. Also returns that number.
+pub(super) async fn largest_read<T, F: Future<Output = Result<T, qdrant_api::Error>>>(
+    mut most: usize,
+    read: impl Fn(usize) -> F,
+) -> Result<(usize, T), qdrant_api::Error> {
+    loop {
+        match read(most).await {
+            Err(error) if most > 1 && matches!(error.kind(), ErrorKind::TooLarge { .. }) => {
+                most = most.div_ceil(8);
+            }
+            result => return Ok((most, result?)),
+        }
+    }
 }
 
-impl LeaderJob for ShardLoops {
-    /// Comparisons resume where they stopped if this task regains the leadership within this time.
-    const GRACE: Duration = Duration::from_secs(30);
-
-    fn begin(&mut self) -> Next {
-        Next::After(self.verifier.interval.min(RETRY))
-    }
-
-    async fn step(&mut self) -> Next {
-        if let Some(shards) = self.verifier.replicated_shards() {
-            self.verifier.supervise(&mut self.loops, &shards);
-        }
-        Next::After(self.verifier.interval.min(RETRY))
-    }
-
-    fn end(&mut self) {
-        self.verifier.supervise(&mut self.loops, &BTreeSet::new());
+/// A point's id as users write it.
+pub(super) fn name(id: &PointId) -> String {
+    match id {
+        PointId::Num(number) => number.to_string(),
+        PointId::Uuid(uuid) => uuid.clone(),
     }
 }
 
@@ -272,7 +279,7 @@ impl LeaderJob for ShardLoops {
 fn comparable(shared_status: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
     let cluster = shared_status.status.controller.cluster.as_ref()?;
     let idle = shared_status.status.controller.complete && cluster.view.paused.is_none();
-    active_replicas(&cluster.view, shard).filter(|_| idle)
+    idle.then(|| active_replicas(&cluster.view, shard))?
 }
 
 /// The shard's replicas, if all are Active and none is being transferred or restored.

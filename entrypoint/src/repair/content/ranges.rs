@@ -2,7 +2,7 @@
 
 use qdrant_api::PointId;
 
-/// The maximum number of id ranges. Beyond it the last range is extended, and then also covers identical pages.
+/// The maximum number of id ranges. Beyond it a neighboring range is extended, and then also covers identical pages.
 const MAX_RANGES: usize = 4096;
 
 /// The ids from `from` up to, but not including, `until`. `None` is the start or the end of the shard.
@@ -15,8 +15,7 @@ pub(super) struct IdRange {
 impl IdRange {
     /// Splits the id range at the end of a page. Returns the part that the page covers, and the rest.
     pub(crate) fn split(&self, next: Option<PointId>) -> (Self, Option<Self>) {
-        let inside = |next: &PointId| self.until.as_ref().is_none_or(|until| next < until);
-        match next.filter(inside) {
+        match next.filter(|next| self.ends_after(next)) {
             None => (self.clone(), None),
             next => (
                 Self {
@@ -30,15 +29,37 @@ impl IdRange {
             ),
         }
     }
+
+    pub(crate) fn ends_after(&self, id: &PointId) -> bool {
+        self.until.as_ref().is_none_or(|until| id < until)
+    }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let reaches = |one: &Self, other: &Self| one.until.is_none() || one.until > other.from;
+        reaches(self, other) && reaches(other, self)
+    }
+
+    /// All ids, in the order in which a comparison that begins at `start` reads them, last first.
+    pub(crate) fn around(start: Option<PointId>) -> Vec<Self> {
+        let (before, after) = Self::default().split(start);
+        [before].into_iter().chain(after).collect()
+    }
 }
 
-/// Appends an id range that lies after all of `ranges`, merging it with the last range where possible.
-pub(super) fn push(ranges: &mut Vec<IdRange>, range: IdRange) {
-    let full = ranges.len() >= MAX_RANGES;
-    match ranges.last_mut() {
-        Some(last) if full || last.until == range.from => last.until = range.until,
-        _ => ranges.push(range),
+/// Adds an id range to the sorted, disjoint `ranges`, merging it with those that it touches.
+pub(super) fn insert(ranges: &mut Vec<IdRange>, mut range: IdRange) {
+    let is_before = |one: &IdRange, other: &IdRange| one.until.is_some() && one.until < other.from;
+    let mut first = ranges.partition_point(|old| is_before(old, &range));
+    let mut end = ranges.partition_point(|old| !is_before(&range, old));
+    if first == end && ranges.len() >= MAX_RANGES {
+        first = first.saturating_sub(1);
+        end = first + 1;
     }
+    for old in ranges.drain(first..end) {
+        range.from = range.from.min(old.from);
+        range.until = (range.until.zip(old.until)).map(|(one, other)| one.max(other));
+    }
+    ranges.insert(first, range);
 }
 
 #[cfg(test)]
@@ -64,13 +85,25 @@ mod tests {
     }
 
     #[test]
+    fn a_comparison_covers_all_ids_wherever_it_begins() {
+        assert_eq!(IdRange::around(None), [IdRange::default()]);
+        let [last, first] = IdRange::around(Some(5.into())).try_into().unwrap();
+        assert_eq!((&first.from, &last.until), (&Some(5.into()), &first.from));
+        assert!(!first.overlaps(&last) && first.overlaps(&range(4, 6)));
+        let mut all = vec![first];
+        insert(&mut all, last);
+        assert_eq!(all, [IdRange::default()]);
+    }
+
+    #[test]
     fn ranges_are_merged_and_bounded_but_never_lost() {
         let mut ranges = Vec::new();
-        push(&mut ranges, range(0, 1));
-        push(&mut ranges, range(1, 2));
-        assert_eq!(ranges, [range(0, 2)]);
-        (1..10_000).for_each(|at| push(&mut ranges, range(at * 10, at * 10 + 1)));
+        for (from, until) in [(4, 5), (0, 1), (1, 2), (7, 8), (3, 7)] {
+            insert(&mut ranges, range(from, until));
+        }
+        assert_eq!(ranges, [range(0, 2), range(3, 8)]);
+        (1..10_000).for_each(|at| insert(&mut ranges, range(at * 10, at * 10 + 1)));
         assert_eq!(ranges.len(), MAX_RANGES);
-        assert_eq!(ranges.last(), Some(&range(40_950, 99_991)));
+        assert_eq!(ranges.last(), Some(&range(40_940, 99_991)));
     }
 }

@@ -9,23 +9,30 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
-use planner::repair::content::{self, Candidates, Confirmed, STABLE_READS, Values};
+use planner::repair::clock_gaps::ClockGaps;
+use planner::repair::content::{self, Candidates, Confirmed, STABLE_READS, Tally, Values};
+use planner::repair::lineage::Lineage;
 use planner::repair::missing_writes::Ticks;
 use qdrant_api::{Client, PointId};
 use tokio::time::Instant;
 
 use super::digest::{self, PageDigest, PageRequest};
 use super::ranges::IdRange;
+use super::rules::Rules;
 use super::throttle::Priority;
 use super::{ContentVerifier, Replicas};
 use crate::platform::discovery::host_of;
 use crate::repair::compare_copies::ticks_of;
 
-/// The target page size. A read of this size delays a concurrent search by about a millisecond.
-const PAGE_BYTES: usize = 64 << 10;
+/// The target page size. Larger pages are read more efficiently, but delay a concurrent search for longer.
+const PAGE_BYTES: usize = 128 << 10;
+/// Consecutive pages that differ are confirmed and repaired together, up to these numbers of points and pages.
+const BATCH_POINTS: usize = 2048;
+const BATCH_PAGES: u32 = 64;
 /// The number of points in the first page, when their size is still unknown.
 const FIRST_LIMIT: usize = 16;
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// A digest lists every float of a payload, so it can be larger than its point.
+const MAX_RESPONSE_BYTES: usize = 512 << 20;
 /// The delay before a differing point is read again.
 const REREAD_PAUSE: Duration = Duration::from_millis(400);
 /// How many times, and at what interval, a replica is polled until it has applied its pending writes.
@@ -39,6 +46,8 @@ pub(super) struct Reader {
     /// The number of points to request in the next page.
     limit: usize,
     last_read: Option<Instant>,
+    pub gaps: ClockGaps,
+    clocks_read: Instant,
 }
 
 impl Reader {
@@ -49,6 +58,8 @@ impl Reader {
             priority: Priority::Routine,
             limit: FIRST_LIMIT,
             last_read: None,
+            gaps: ClockGaps::default(),
+            clocks_read: Instant::now(),
         }
     }
 
@@ -58,7 +69,7 @@ impl Reader {
         replicas: &Replicas,
         offset: Option<&PointId>,
     ) -> Result<(bool, Option<PointId>)> {
-        let pages = self.pages(replicas, offset, false).await?;
+        let pages = self.pages(replicas, offset, usize::MAX, false).await?;
         let mut hashes = pages.iter().map(|page| page.hash);
         let first = hashes.next();
         let count = pages.iter().map(|page| page.count).min().unwrap_or(0);
@@ -67,44 +78,97 @@ impl Reader {
         Ok((hashes.all(|hash| Some(hash) == first), next_offset(&pages)))
     }
 
-    /// Finds the points that differ between replicas in the first page of `range`. Also returns the part of `range`
-    /// that the page covers, and the remaining part. Raises the priority once a difference persists.
+    /// Finds the points that differ between replicas in the first page of `range`, and in the pages that follow while
+    /// they differ too. Also returns the part of `range` that was read, and the remaining part. Raises the priority
+    /// once a difference persists.
     pub(crate) async fn confirm(
         &mut self,
         replicas: &Replicas,
         range: &IdRange,
     ) -> Result<(Confirmed<PointId>, IdRange, Option<IdRange>)> {
-        let (mut differing, next) = self.differing(replicas, range.from.as_ref()).await?;
-        let (page, rest) = range.split(next);
-        differing.retain(|id, _| page.until.as_ref().is_none_or(|until| id < until));
+        let (mut differing, mut next) = (BTreeMap::new(), range.from.clone());
+        for _ in 0..BATCH_PAGES {
+            let more;
+            (more, next) = self.differing(replicas, next.as_ref(), usize::MAX).await?;
+            let goes_on = !more.is_empty() && next.as_ref().is_some_and(|it| range.ends_after(it));
+            differing.extend(more.into_iter().filter(|(id, _)| range.ends_after(id)));
+            if !goes_on || differing.len() >= BATCH_POINTS {
+                break;
+            }
+        }
+        let (read, rest) = range.split(next);
         if !differing.is_empty() {
             // Refresh the comparison tolerances, because a named vector may have been added since they were read.
             self.verifier
-                .rules(&self.shard.collection, REREAD_PAUSE, self.priority)
+                .rules(
+                    &self.shard.collection,
+                    REREAD_PAUSE,
+                    (replicas, self.priority),
+                )
                 .await?;
         }
         let mut candidates = Candidates::new(differing);
         for _ in 0..2 * STABLE_READS {
-            let Some((first, last)) = candidates.open_range() else {
+            let mut ids = candidates.to_reread();
+            if ids.is_empty() {
                 break;
-            };
+            }
             let drained = self.drain(replicas).await?;
             tokio::time::sleep(REREAD_PAUSE).await;
-            let (mut differing, mut offset) = (BTreeMap::new(), Some(first.clone()));
-            while let Some(from) = offset.filter(|from| from <= last) {
-                let (more, next) = self.differing(replicas, Some(&from)).await?;
+            let mut differing = BTreeMap::new();
+            while let Some(from) = ids.first().copied() {
+                let (more, next) = self.differing(replicas, Some(from), ids.len()).await?;
                 differing.extend(more);
-                offset = next;
+                ids.retain(|id| *id != from && next.as_ref().is_some_and(|next| *id >= next));
             }
             candidates.reread(differing, drained && !self.hides_points(replicas).await?);
             if candidates.any_persists() {
                 self.priority = Priority::Urgent;
             }
         }
-        let confirmed = candidates
-            .finish()
-            .context("a replica has pending writes or unoptimized points")?;
-        Ok((confirmed, page, rest))
+        Ok((candidates.finish(), read, rest))
+    }
+
+    /// Finds the points that differ in all of `range`.
+    pub(crate) async fn confirm_all(
+        &mut self,
+        replicas: &Replicas,
+        range: &IdRange,
+    ) -> Result<Confirmed<PointId>> {
+        let (mut points, _, mut rest) = self.confirm(replicas, range).await?;
+        while let Some(range) = rest {
+            let more;
+            (more, _, rest) = self.confirm(replicas, &range).await?;
+            points.differing.extend(more.differing);
+            points.changing.extend(more.changing);
+        }
+        Ok(points)
+    }
+
+    /// The replicas that count as one witness, according to the controller's latest view.
+    pub(crate) fn witnesses(&self) -> Result<Lineage> {
+        let cluster = self.verifier.cluster();
+        let cluster = cluster.context("this task is no longer the leader")?;
+        Ok(content::witnesses(&cluster.view, &self.shard, &self.gaps))
+    }
+
+    /// Counts the votes on the points that differ.
+    pub(crate) fn tally(&self, points: &Confirmed<PointId>) -> Result<Tally> {
+        let (witnesses, mut tally) = (self.witnesses()?, Tally::default());
+        for (id, values) in &points.differing {
+            tally.add(super::name(id), content::vote(values, &witnesses).as_ref());
+        }
+        Ok(tally)
+    }
+
+    /// The number of points to save or copy at once.
+    pub(crate) fn batch(&self) -> usize {
+        (self.limit * 8).clamp(1, BATCH_POINTS)
+    }
+
+    pub(crate) async fn rules(&self, replicas: &Replicas) -> Result<Rules> {
+        let (verifier, budget) = (&self.verifier, (replicas, self.priority));
+        (verifier.rules(&self.shard.collection, verifier.interval, budget)).await
     }
 
     /// A client for the internal port of a replica's peer.
@@ -113,15 +177,17 @@ impl Reader {
         Ok(self.verifier.client.at(uri.parse()?))
     }
 
-    /// Waits briefly for all replicas to apply every write that any of them has received. Returns whether they did.
-    async fn drain(&self, replicas: &Replicas) -> Result<bool> {
-        let before = self.ticks(replicas).await?;
+    /// Waits briefly for all replicas to apply every write that any of them has received, except those that they
+    /// will never receive. Returns whether they did.
+    async fn drain(&mut self, replicas: &Replicas) -> Result<bool> {
+        let before = self.read_clocks(replicas).await?;
         let mut polls = 0..POLLS;
-        while !content::caught_up(&before, &self.ticks(replicas).await?) {
+        while !self.gaps.caught_up(&before) {
             if polls.next().is_none() {
                 return Ok(false);
             }
             tokio::time::sleep(POLL_PAUSE).await;
+            self.read_clocks(replicas).await?;
         }
         for peer in replicas.keys() {
             let (client, mut polls) = (self.internal(replicas, *peer)?, 0..POLLS);
@@ -154,7 +220,12 @@ impl Reader {
         Ok(false)
     }
 
-    async fn ticks(&self, replicas: &Replicas) -> Result<BTreeMap<PeerId, Ticks>> {
+    /// Reads each replica's clocks, and updates the gaps between them.
+    pub(crate) async fn read_clocks(
+        &mut self,
+        replicas: &Replicas,
+    ) -> Result<BTreeMap<PeerId, Ticks>> {
+        let step = self.clocks_read.elapsed();
         let mut all = BTreeMap::new();
         for peer in replicas.keys() {
             all.insert(
@@ -162,16 +233,19 @@ impl Reader {
                 ticks_of(&self.internal(replicas, *peer)?, &self.shard).await?,
             );
         }
+        self.gaps.observe(&all, step);
+        self.clocks_read = Instant::now();
         Ok(all)
     }
 
-    /// The points that differ in one read of a page, and where the next page starts.
+    /// The points that differ in one read of a page of at most `most` points, and where the next page starts.
     async fn differing(
         &mut self,
         replicas: &Replicas,
         offset: Option<&PointId>,
+        most: usize,
     ) -> Result<(BTreeMap<PointId, Values>, Option<PointId>)> {
-        let pages = self.pages(replicas, offset, true).await?;
+        let pages = self.pages(replicas, offset, most, true).await?;
         let next = next_offset(&pages);
         let absent: Values = replicas.keys().map(|peer| (*peer, None)).collect();
         let mut points: BTreeMap<PointId, Values> = BTreeMap::new();
@@ -194,16 +268,15 @@ impl Reader {
         &mut self,
         replicas: &Replicas,
         offset: Option<&PointId>,
+        most: usize,
         detailed: bool,
     ) -> Result<Vec<PageDigest>> {
         let verifier = Arc::clone(&self.verifier);
-        let rules = verifier
-            .rules(&self.shard.collection, verifier.interval, self.priority)
-            .await?;
+        let rules = self.rules(replicas).await?;
         if let Some(last) = self.last_read {
             tokio::time::sleep_until(last + rules.gap).await;
         }
-        let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
+        let limit = u32::try_from(self.limit.min(most)).unwrap_or(u32::MAX);
         let requests = replicas.iter().map(|(peer, uri)| {
             let request = PageRequest {
                 peer: *peer,
@@ -218,24 +291,23 @@ impl Reader {
         let requests: Vec<_> = requests.collect();
         let pages = verifier
             .throttle
-            .run(self.priority, try_join_all(requests))
+            .run(replicas, self.priority, try_join_all(requests))
             .await;
         self.last_read = Some(Instant::now());
         let pages = pages?;
         let point_bytes = pages
             .iter()
             .filter_map(|page| page.bytes.checked_div(page.count));
-        if let Some(bytes) = point_bytes.max() {
-            self.limit = PAGE_BYTES / bytes.max(1);
-        }
+        let fitting = PAGE_BYTES / point_bytes.max().unwrap_or(0).max(1);
+        // A holder cuts a page short before a very large point. Finding out costs it a read of that point, so approach
+        // it in smaller pages.
+        let asked = limit.min(digest::MAX_POINTS) as usize;
+        let cut = pages
+            .iter()
+            .filter(|it| it.next.is_some() && it.count < asked);
+        let safe = cut.map(|page| page.count / 2).min();
+        self.limit = safe.unwrap_or(self.limit * 2).min(fitting).max(1);
         Ok(pages)
-    }
-}
-
-/// A shard's comparison loop ends only by cancellation, so the shard's divergence alarm is cleared on drop.
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.verifier.findings.forget_content(&self.shard);
     }
 }
 

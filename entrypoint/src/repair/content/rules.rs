@@ -1,4 +1,4 @@
-//! Derives the tolerances and the rate limit for comparing points from a collection's configuration.
+//! Derives the tolerances and the rate limits for comparing and repairing points from a collection's configuration.
 
 use std::time::Duration;
 
@@ -15,12 +15,18 @@ const COSINE_FLOAT16: f64 = 2e-3;
 const TURBO4: f64 = 0.2;
 /// The share of strict mode's `read_rate_limit` that the comparison may use.
 const RATE_SHARE: f64 = 0.05;
+/// A repair uses at most the inverse of this of strict mode's `write_rate_limit`, which counts points.
+const WRITE_DIVISOR: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Rules {
+pub(crate) struct Rules {
     pub tolerances: Tolerances,
     /// The minimum time between two page reads of one shard.
     pub gap: Duration,
+    /// The maximum number of points in one write.
+    pub write_batch: usize,
+    /// The minimum time for each point that is written.
+    write_gap: Duration,
 }
 
 impl Rules {
@@ -40,13 +46,29 @@ impl Rules {
             vectors.filter_map(|(name, params)| Some((name.to_owned(), tolerance(params)?)));
         let strict = config.get("strict_mode_config");
         let strict = strict.filter(|strict| strict.get("enabled") == Some(&Value::Bool(true)));
-        let rate = strict.and_then(|strict| strict.get("read_rate_limit")?.as_u64());
-        let rate = rate.and_then(|rate| u32::try_from(rate.max(1)).ok());
+        let limit = |name| {
+            let limit = strict?.get(name)?.as_u64()?;
+            u32::try_from(limit.max(1)).ok()
+        };
+        let writes = limit("write_rate_limit").map(|limit| limit.div_ceil(WRITE_DIVISOR));
+        // Qdrant always rejects a write that is larger than a minute's limit. A tenth of ours keeps the pauses short.
+        let batches = [
+            writes.map(|it| it.div_ceil(10)),
+            limit("upsert_max_batchsize"),
+        ];
+        let batch = batches.into_iter().flatten().min();
         let gap = |per_minute| Duration::from_secs_f64(60.0 / (f64::from(per_minute) * RATE_SHARE));
         Self {
             tolerances: tolerances.collect(),
-            gap: rate.map_or(Duration::ZERO, gap),
+            gap: limit("read_rate_limit").map_or(Duration::ZERO, gap),
+            write_batch: batch.map_or(usize::MAX, |batch| batch as usize),
+            write_gap: writes.map_or(Duration::ZERO, |writes| Duration::from_secs(60) / writes),
         }
+    }
+
+    /// The pause after a write of `count` points.
+    pub(crate) fn write_pause(&self, count: usize) -> Duration {
+        (self.write_gap).saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
     }
 }
 
@@ -84,6 +106,22 @@ mod tests {
             ("turbo".to_owned(), TURBO4),
         ];
         assert_eq!(of(named), expected.into());
+    }
+
+    #[test]
+    fn a_repair_fits_the_batch_size_and_the_write_rate_of_strict_mode() {
+        for (batch, rate, expected) in [
+            (Some(64), None, (64, 0)),
+            (Some(64), Some(1200), (30, 6)),
+            (None, Some(1), (1, 60)),
+            (None, None, (usize::MAX, 0)),
+        ] {
+            let strict =
+                json!({"enabled": true, "upsert_max_batchsize": batch, "write_rate_limit": rate});
+            let rules = Rules::of(&json!({"strict_mode_config": strict}));
+            let pause = rules.write_pause(rules.write_batch).as_secs();
+            assert_eq!((rules.write_batch, pause), expected);
+        }
     }
 
     #[test]

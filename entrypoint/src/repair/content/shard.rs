@@ -1,250 +1,370 @@
-//! Compares the replicas of one shard: a scan of all pages, then a majority vote on the pages that were not identical.
+//! Compares the replicas of one shard in rounds. A round reads every id once, and settles each page that differs before
+//! it goes on.
 //!
-//! A transfer cannot make identical pages differ, so the scan resumes after an interruption. The vote authorizes
-//! repairs, so it restarts whenever the replicas change.
+//! A round shows that the replicas are equal only if none was copied or has crashed meanwhile. Otherwise a new round
+//! begins where the old one stood, so that all ids are read equally often however often that happens.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use planner::names::ShardRef;
-use planner::repair::content::{Confirmed, Replaced, Tally, Verdict};
-use planner::repair::missing_writes::IncompleteReplicas;
+use planner::repair::clock_gaps::{ClockGaps, PERMANENT_AFTER};
+use planner::repair::content::Tally;
 use qdrant_api::PointId;
+use tokio::sync::watch;
 
-use super::marks::{marks_of, shown_marks};
 use super::ranges::{self, IdRange};
 use super::reader::Reader;
+use super::settle::{Page, Settler};
 use super::throttle::Priority;
-use super::{ContentVerifier, Replicas, active_replicas, rewrite};
+use super::{ContentVerifier, Replicas};
 use crate::config::RepairMode;
-use crate::events;
 
-/// How many repairs in a row may postpone a scan that is due. Each replica may need a repair of its own.
-const MAX_FOLLOW_UPS: u32 = 8;
-
-pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
-    let mut reader = Reader::new(Arc::clone(&verifier), shard.clone());
-    let mut replaced = Replaced::new();
-    tokio::time::sleep(verifier.soon()).await;
-    loop {
-        let start = Instant::now();
-        let mut scan = scan(&mut reader).await;
-        let mut rechecks = Rechecks::until(Instant::now() + start.elapsed().max(verifier.rest()));
-        let mut verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
-        verifier.update_status(|status| {
-            status
-                .comparison
-                .compared
-                .entry(shard.clone())
-                .and_modify(|at| *at = Instant::now());
-        });
-        while rechecks.take(&verdict, Instant::now()) {
-            if !matches!(verdict, Verdict::Rewrite(_)) {
-                tokio::time::sleep(verifier.soon()).await;
-            }
-            verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
-        }
-        if verdict == Verdict::Equal {
-            tokio::time::sleep(verifier.rest()).await;
-        }
-    }
+/// How far a shard's comparison has come.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// Where the next leader begins. It stays `None` for a shard that is read within one interval.
+    pub position: Option<PointId>,
+    /// When a page was last read.
+    pub advanced: Option<Instant>,
+    /// Why the last attempt to read a page failed or had to wait.
+    pub reason: String,
+    pub blocked: Option<Blocked>,
 }
 
-/// Limits how long known differences are rechecked without a full scan, since new ones may appear.
-struct Rechecks {
-    next_scan: Instant,
-    follow_ups: Range<u32>,
+/// The first points that can be neither compared nor repaired.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    from: Option<PointId>,
+    pub since: Instant,
+    pub reason: String,
 }
 
-impl Rechecks {
-    fn until(next_scan: Instant) -> Self {
+struct Round {
+    replicas: Replicas,
+    /// The id ranges that remain to be read, last first.
+    unread: Vec<IdRange>,
+    /// The gaps between the replicas' clocks before the first page was read.
+    gaps: Option<ClockGaps>,
+    priority: Priority,
+    /// The points that this round has overwritten. They stay in the alarm until the recheck after all ids are read, so
+    /// that monitoring sees a quick repair too.
+    repaired: Tally,
+    /// When the next round begins; set once all ids are read.
+    next: Option<Instant>,
+    is_reported: bool,
+}
+
+impl Round {
+    fn new(replicas: Replicas, start: Option<PointId>, priority: Priority) -> Self {
         Self {
-            next_scan,
-            follow_ups: 0..MAX_FOLLOW_UPS,
+            replicas,
+            unread: IdRange::around(start),
+            gaps: None,
+            priority,
+            repaired: Tally::default(),
+            next: None,
+            is_reported: false,
         }
     }
 
-    /// Whether to recheck the known differences after `verdict`. A repair is followed up even if a scan is due:
-    /// otherwise the repair of the next replica, and the end of the alarm, would wait for that whole scan.
-    fn take(&mut self, verdict: &Verdict, now: Instant) -> bool {
-        match verdict {
-            Verdict::Equal => false,
-            Verdict::Inconclusive | Verdict::Alarm => now < self.next_scan,
-            Verdict::Rewrite(_) | Verdict::Replace(_) => {
-                now < self.next_scan || self.follow_ups.next().is_some()
-            }
-        }
+    fn position(&self) -> Option<PointId> {
+        self.unread.last()?.from.clone()
     }
 }
 
-struct Scan {
-    /// The ranges in which the replicas were not identical, perhaps only because of writes in flight.
-    suspects: Vec<IdRange>,
-    /// The replicas that were marked as missing data when the scan began.
-    marks: IncompleteReplicas,
+/// The id ranges in which points still differ or could not be compared. They are read again until they are equal.
+#[derive(Default)]
+struct Unsettled {
+    ranges: Vec<IdRange>,
+    tally: Tally,
+    /// Why differing points could not be saved or repaired.
+    failure: Option<String>,
+    /// The first range that is unsettled for another reason than a missing majority, and that reason.
+    obstacle: Option<(Option<PointId>, String)>,
 }
 
-async fn scan(reader: &mut Reader) -> Scan {
-    reader.priority = Priority::Routine;
-    let marks = shown_marks(
-        &reader.verifier.findings.shared_status.borrow(),
-        &reader.shard,
-    )
-    .unwrap_or_default();
-    let (mut suspects, mut rest) = (Vec::new(), Some(IdRange::default()));
-    while let Some(range) = &rest {
-        let replicas = reader.verifier.wait_for_replicas(&reader.shard).await;
-        match reader.is_identical(&replicas, range.from.as_ref()).await {
-            Ok((identical, next)) => {
-                let (page, after) = range.split(next);
-                if !identical {
-                    ranges::push(&mut suspects, page);
-                }
-                rest = after;
-            }
-            Err(error) => postpone(reader, &error).await,
+impl Unsettled {
+    fn add(&mut self, page: Page) {
+        let obstacle = page.obstacle();
+        if obstacle.is_none() && !page.left.differs() {
+            return;
         }
-    }
-    Scan { suspects, marks }
-}
-
-/// Compares the replicas in the id ranges that may differ, decides by majority vote which are wrong, and acts on the
-/// result. Only the ranges that still differ remain in `scan`.
-async fn resolve(reader: &mut Reader, scan: &mut Scan, replaced: &mut Replaced) -> Verdict {
-    let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
-    loop {
-        let replicas = verifier.wait_for_replicas(&shard).await;
-        let attempt = vote_and_act(reader, &replicas, scan, replaced);
-        match verifier.while_unchanged(&shard, &replicas, attempt).await {
-            Ok(verdict) => return verdict,
-            Err(error) => postpone(reader, &error).await,
+        if !self.ranges.iter().any(|old| old.overlaps(&page.ids)) {
+            self.tally.merge(&page.left);
         }
+        let obstacle = obstacle.map(|why| (page.ids.from.clone(), why));
+        self.obstacle = self.obstacle.take().or(obstacle);
+        self.failure = self.failure.take().or(page.failure);
+        ranges::insert(&mut self.ranges, page.ids);
     }
 }
 
-async fn vote_and_act(
-    reader: &mut Reader,
-    replicas: &Replicas,
-    scan: &mut Scan,
-    replaced: &mut Replaced,
-) -> Result<Verdict> {
-    let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
-    let marks = shown_marks(&verifier.findings.shared_status.borrow(), &shard);
-    let marks = marks.context("this task is no longer the leader")?;
-    let mut tally = Tally::new(
-        replicas.keys().copied().collect(),
-        marks.clone(),
-        &scan.marks,
-    );
-    let mut unequal = Vec::new();
-    for range in &scan.suspects {
-        let mut rest = Some(range.clone());
-        while let Some(range) = rest {
-            let (points, page, after) = confirm(reader, replicas, &range).await;
-            tally.add(&points, name);
-            if !points.differing.is_empty() || !points.changing.is_empty() {
-                ranges::push(&mut unequal, page);
-            }
-            rest = after;
-        }
-    }
-    scan.suspects = unequal;
-    if tally.differs() {
-        let view = verifier.fresh_view().await?;
-        let unchanged = active_replicas(&view, &shard).as_ref() == Some(replicas)
-            && marks_of(&view, &shard) == marks;
-        ensure!(
-            unchanged,
-            "the shard's set of replicas, or of incomplete replicas, changed during the comparison"
-        );
-    }
-    let verdict = tally.verdict(replaced);
-    verifier
-        .findings
-        .content(&shard, tally.differs().then(|| tally.to_string()));
-    if matches!(verdict, Verdict::Rewrite(_)) && verifier.mode == RepairMode::DryRun {
-        return Ok(Verdict::Alarm);
-    }
-    reader.priority = match verdict {
-        Verdict::Rewrite(_) | Verdict::Replace(_) => Priority::Urgent,
-        Verdict::Equal | Verdict::Inconclusive | Verdict::Alarm => Priority::Routine,
+struct Comparison {
+    reader: Reader,
+    settler: Settler,
+    round: Round,
+    /// When the first of the rounds began that have not read all ids yet.
+    began: Instant,
+    unsettled: Unsettled,
+    next_recheck: Instant,
+    progress: watch::Sender<Progress>,
+}
+
+pub(super) async fn verify(
+    verifier: Arc<ContentVerifier>,
+    shard: ShardRef,
+    progress: watch::Sender<Progress>,
+) {
+    let mut suspicion = verifier.findings.suspicion(&shard);
+    let (priority, mut wake) = match verifier.is_doubted(&shard) {
+        true => (Priority::Urgent, Instant::now()),
+        false => (Priority::Routine, Instant::now() + verifier.soon()),
     };
-    verifier.findings.mark(&shard, tally.marks(&verdict));
-    match &verdict {
-        Verdict::Equal => replaced.clear(),
-        Verdict::Replace(outvoted) => replaced.extend(outvoted),
-        Verdict::Rewrite(target) => {
-            if let Err(error) = rewrite::replica(reader, replicas, *target, &scan.suspects).await {
-                reader.priority = Priority::Routine;
-                tracing::warn!(
-                    event = events::REPAIR_FAILED,
-                    "Cannot overwrite the divergent points of shard {shard} on peer {target}; retrying later: {error:#}"
-                );
-                tokio::time::sleep(verifier.soon()).await;
+    let position = progress.borrow().position.clone();
+    let mut comparison = Comparison {
+        reader: Reader::new(Arc::clone(&verifier), shard.clone()),
+        settler: Settler::default(),
+        round: Round::new(Replicas::new(), position, priority),
+        began: wake,
+        unsettled: Unsettled::default(),
+        next_recheck: wake,
+        progress,
+    };
+    loop {
+        let woken = tokio::time::timeout_at(wake.into(), suspicion.changed()).await;
+        comparison.waits("waiting until no replica is missing or being transferred");
+        let replicas = verifier.wait_for_replicas(&shard).await;
+        let is_suspect = matches!(woken, Ok(Ok(()))) || suspicion.borrow_and_update().has_changed();
+        suspicion.mark_unchanged();
+        if is_suspect || replicas != comparison.round.replicas {
+            let priority = match is_suspect {
+                true => Priority::Urgent,
+                false => comparison.round.priority,
+            };
+            comparison.begin_again(replicas.clone(), priority);
+        }
+        comparison.waits("reading a page");
+        let step = comparison.step(&suspicion);
+        wake = match verifier.while_unchanged(&shard, &replicas, step).await {
+            Ok(wake) => wake,
+            // Failures are normal during a rolling update or under load. The job driver notices persistent ones.
+            Err(error) => {
+                tracing::debug!("Comparison of shard {shard} postponed: {error:#}");
+                comparison.waits(&format!("{error:#}"));
+                Instant::now() + verifier.retry()
+            }
+        };
+    }
+}
+
+impl Comparison {
+    fn waits(&self, reason: &str) {
+        (self.progress).send_modify(|progress| reason.clone_into(&mut progress.reason));
+    }
+
+    fn begin_again(&mut self, replicas: Replicas, priority: Priority) {
+        if self.round.unread.is_empty() {
+            self.began = Instant::now();
+        }
+        let repaired = std::mem::take(&mut self.round.repaired);
+        self.round = Round {
+            repaired,
+            ..Round::new(replicas, self.round.position(), priority)
+        };
+        self.next_recheck = Instant::now();
+    }
+
+    /// Does the next piece of work, and returns when there is more.
+    async fn step(&mut self, suspicion: &watch::Receiver<()>) -> Result<Instant> {
+        let (now, replicas) = (Instant::now(), self.round.replicas.clone());
+        let has_unsettled = !self.unsettled.ranges.is_empty();
+        let needs_recheck =
+            has_unsettled || (self.round.unread.is_empty() && self.round.repaired.differs());
+        self.reader.priority = self.round.priority;
+        if self.round.gaps.is_none() {
+            self.reader.read_clocks(&replicas).await?;
+            self.round.gaps = Some(self.reader.gaps.clone());
+        } else if needs_recheck && now >= self.next_recheck {
+            let rechecked = self.recheck(&replicas).await;
+            // Rechecks take at most half of the time, so that the round goes on however many points differ.
+            self.next_recheck = Instant::now() + now.elapsed().max(self.reader.verifier.soon());
+            if let Err(error) = &rechecked {
+                let first = self.unsettled.ranges.first().and_then(|it| it.from.clone());
+                self.unsettled.obstacle = Some((first, format!("{error:#}")));
+            }
+            self.publish();
+            rechecked?;
+        } else if let Some(range) = self.round.unread.last().cloned() {
+            self.scan(&replicas, &range).await?;
+        } else if !has_unsettled && !self.round.is_reported {
+            return self.conclude(&replicas, suspicion).await;
+        } else if let Some(next) = self.round.next.filter(|next| now < *next) {
+            return Ok(match needs_recheck {
+                true => next.min(self.next_recheck),
+                false => next,
+            });
+        } else {
+            self.begin_again(replicas, Priority::Routine);
+        }
+        Ok(now)
+    }
+
+    /// Reads the first page of `range`, and settles it and the following ones if they differ.
+    async fn scan(&mut self, replicas: &Replicas, range: &IdRange) -> Result<()> {
+        let (identical, next) = (self.reader.is_identical(replicas, range.from.as_ref())).await?;
+        let rest = match identical {
+            true => range.split(next).1,
+            false => {
+                let (page, rest) = self.settle(replicas, range, true).await?;
+                if self.unsettled.ranges.is_empty() {
+                    self.next_recheck = Instant::now() + self.reader.verifier.soon();
+                }
+                self.unsettled.add(page);
+                rest
+            }
+        };
+        self.round.unread.pop();
+        self.round.unread.extend(rest);
+        if self.round.unread.is_empty() {
+            let Reader {
+                verifier, shard, ..
+            } = &self.reader;
+            self.next_recheck = Instant::now() + verifier.soon();
+            self.round.next = Some(Instant::now() + verifier.rest());
+            self.round.priority = Priority::Routine;
+            verifier.update_status(|status| {
+                let compared = status.comparison.compared.entry(shard.clone());
+                compared.and_modify(|at| *at = Instant::now());
+            });
+        }
+        if !identical || self.round.unread.is_empty() {
+            self.publish();
+        }
+        self.advanced();
+        Ok(())
+    }
+
+    async fn recheck(&mut self, replicas: &Replicas) -> Result<()> {
+        let mut unsettled = Unsettled::default();
+        for range in self.unsettled.ranges.clone() {
+            let mut rest = Some(range);
+            while let Some(range) = rest {
+                let page;
+                (page, rest) = self.settle(replicas, &range, false).await?;
+                unsettled.add(page);
+                // Otherwise this would hide a scan that is stuck.
+                if self.round.unread.is_empty() {
+                    self.advanced();
+                }
             }
         }
-        Verdict::Inconclusive | Verdict::Alarm => {}
-    }
-    Ok(verdict)
-}
-
-/// Calls [`Reader::confirm`] until it succeeds.
-async fn confirm(
-    reader: &mut Reader,
-    replicas: &Replicas,
-    range: &IdRange,
-) -> (Confirmed<PointId>, IdRange, Option<IdRange>) {
-    loop {
-        match reader.confirm(replicas, range).await {
-            Ok(confirmed) => return confirmed,
-            Err(error) => postpone(reader, &error).await,
+        // Pending writes can hide a known difference, which must not end its alarm.
+        if !unsettled.tally.differs() && !unsettled.ranges.is_empty() {
+            unsettled.tally = std::mem::take(&mut self.unsettled.tally);
         }
+        self.unsettled = unsettled;
+        if self.round.unread.is_empty() {
+            self.round.repaired = Tally::default();
+        }
+        Ok(())
     }
-}
 
-/// Waits before retrying a failed comparison. Failures are normal during a rolling update or under load; persistent
-/// ones show in the metric for the age of the last comparison.
-async fn postpone(reader: &Reader, error: &anyhow::Error) {
-    tracing::debug!("Comparison of shard {} postponed: {error:#}", reader.shard);
-    reader.verifier.retry_pause().await;
-}
-
-fn name(id: &PointId) -> String {
-    match id {
-        PointId::Num(number) => number.to_string(),
-        PointId::Uuid(uuid) => uuid.clone(),
+    /// Finds and repairs the differences at the start of `range`. Also returns the rest of the range.
+    async fn settle(
+        &mut self,
+        replicas: &Replicas,
+        range: &IdRange,
+        is_scan: bool,
+    ) -> Result<(Page, Option<IdRange>)> {
+        let (points, ids, rest) = self.reader.confirm(replicas, range).await?;
+        let found = self.reader.tally(&points)?;
+        let is_known = !is_scan || self.unsettled.ranges.iter().any(|old| old.overlaps(&ids));
+        if found.differs() && !(is_known && self.unsettled.tally.differs()) {
+            self.raise_alarm(&found);
+        }
+        let page = (self.settler).settle(&mut self.reader, replicas, ids, points);
+        let page = page.await;
+        if page.repaired.differs() && !self.round.unread.is_empty() {
+            self.round.repaired.merge(&page.repaired);
+            self.round.priority = Priority::Urgent;
+        }
+        self.reader.priority = self.round.priority;
+        Ok((page, rest))
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
+    /// Ends the marks and the lineage of replicas that this round has found equal.
+    async fn conclude(
+        &mut self,
+        replicas: &Replicas,
+        suspicion: &watch::Receiver<()>,
+    ) -> Result<Instant> {
+        let (verifier, shard) = (Arc::clone(&self.reader.verifier), self.reader.shard.clone());
+        let earlier = self.round.gaps.clone().unwrap_or_default();
+        if earlier != ClockGaps::default() && verifier.mode == RepairMode::Act {
+            // Whatever the missed writes have changed is equal now. If their gaps stayed, the comparison of clocks
+            // would mark these replicas, and every copy of them, again.
+            self.reader.read_clocks(replicas).await?;
+            let Some(missed) = self.reader.gaps.to_close(&earlier) else {
+                return Ok(Instant::now() + PERMANENT_AFTER);
+            };
+            for (peer, ticks) in missed {
+                let ticks = ticks.into_iter();
+                let ticks = ticks.map(|((writer, clock), tick)| ((writer.0, clock), tick));
+                let client = self.reader.internal(replicas, peer)?;
+                (client.advance_clocks(&shard.collection.0, shard.shard.0, &ticks.collect()))
+                    .await?;
+            }
+        }
+        if !suspicion.has_changed()? {
+            let equal = replicas.keys().map(|peer| (*peer, None));
+            verifier.findings.mark(&shard, equal.collect());
+            self.round.is_reported = true;
+            self.settler = Settler::default();
+        }
+        Ok(Instant::now())
+    }
 
-    use planner::ids::PeerId;
+    /// Sets the alarm to all known differences and those that were just `found`, or clears it if there are none.
+    fn raise_alarm(&self, found: &Tally) {
+        let mut all = self.unsettled.tally.clone();
+        all.merge(&self.round.repaired);
+        all.merge(found);
+        let text = all.differs().then(|| match &self.unsettled.failure {
+            Some(failure) => format!("{all}; {failure}"),
+            None => all.to_string(),
+        });
+        (self.reader.verifier.findings).content(&self.reader.shard, text);
+    }
 
-    use super::*;
+    fn publish(&self) {
+        self.raise_alarm(&Tally::default());
+        self.progress.send_modify(|progress| {
+            let before = progress.blocked.take();
+            progress.blocked = self.unsettled.obstacle.clone().map(|(from, reason)| {
+                let same = before.filter(|before| before.from == from);
+                Blocked {
+                    from,
+                    since: same.map_or_else(Instant::now, |same| same.since),
+                    reason,
+                }
+            });
+        });
+    }
 
-    #[test]
-    fn only_a_repair_postpones_a_scan_that_is_due_and_not_forever() {
-        let early = Instant::now();
-        let due = early + Duration::from_secs(1);
-        let granted = |verdict: &Verdict, now| {
-            let mut rechecks = Rechecks::until(due);
-            (0..100)
-                .map(|_| u32::from(rechecks.take(verdict, now)))
-                .sum::<u32>()
+    fn advanced(&self) {
+        // The next leader begins at a known difference, so that its alarm continues.
+        let position = match self.unsettled.ranges.first() {
+            Some(first) if self.unsettled.tally.differs() => first.from.clone(),
+            _ => self.round.position(),
         };
-        for (verdict, expected) in [
-            (Verdict::Equal, (0, 0)),
-            (Verdict::Inconclusive, (100, 0)),
-            (Verdict::Alarm, (100, 0)),
-            (Verdict::Rewrite(PeerId(1)), (100, MAX_FOLLOW_UPS)),
-            (Verdict::Replace(Replaced::new()), (100, MAX_FOLLOW_UPS)),
-        ] {
-            let actual = (granted(&verdict, early), granted(&verdict, due));
-            assert_eq!(actual, expected, "{verdict:?}");
-        }
+        let is_long = self.began.elapsed() > self.reader.verifier.interval;
+        self.progress.send_modify(|progress| {
+            progress.advanced = Some(Instant::now());
+            if is_long || progress.position.is_some() {
+                progress.position = position;
+            }
+        });
     }
 }

@@ -1,4 +1,4 @@
-//! Tracks replicas that are missing data until they are replaced. The list is kept in the cluster metadata, so that it
+//! Tracks replicas that are missing data until they are found equal. The list is kept in the cluster metadata, so that it
 //! survives a change of leader.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Replica, ReplicaState};
+use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::missing_writes::{self, ComparedReplicas, MissingData};
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -21,18 +21,6 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.incomplete")
 pub(crate) struct Incomplete {
     replicas: BTreeMap<ShardRef, missing_writes::IncompleteReplicas>,
     recorded: Vec<Entry>,
-    /// The transfers that this controller has started.
-    pending: Vec<PendingReplica>,
-}
-
-/// The target of a transfer in progress.
-#[derive(Debug)]
-struct PendingReplica {
-    shard: ShardRef,
-    from: PeerId,
-    to: PeerId,
-    /// The data that the transfer's source is missing, and that its target will therefore miss too.
-    missing_data: Option<MissingData>,
 }
 
 /// The stored form of one incomplete replica.
@@ -56,11 +44,7 @@ impl Incomplete {
             let replicas = replicas.entry(entry.shard.clone()).or_default();
             replicas.insert(entry.peer, entry.lacks);
         }
-        Ok(Self {
-            replicas,
-            recorded,
-            pending: Vec::new(),
-        })
+        Ok(Self { replicas, recorded })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -84,29 +68,6 @@ impl Incomplete {
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
                 inherit(copies, transfer.from, transfer.to);
             }
-            // Qdrant may recover a Dead replica before the controller notices, so mark Dead replicas as incomplete in
-            // advance. If one were copied from a replica that is being rewritten, the two could outvote the only
-            // replica that still has a client's write.
-            if copies.values().any(|lack| *lack == MissingData::Unclear) {
-                let replicas = view.shard(shard).into_iter().flat_map(|it| &it.replicas);
-                let dead = ReplicaState::parse("Dead");
-                for (peer, _) in replicas.filter(|(_, replica)| replica.state == dead) {
-                    copies.entry(*peer).or_insert(MissingData::Unclear);
-                }
-            }
-        }
-        // A comparison that began before a transfer can still mark its source.
-        for pending in &mut self.pending {
-            let marks = self.replicas.get(&pending.shard);
-            let of_source = marks.and_then(|marks| marks.get(&pending.from)).copied();
-            pending.missing_data = pending.missing_data.max(of_source);
-        }
-        for completed in self.take_completed(view) {
-            let copies = self.replicas.entry(completed.shard).or_default();
-            match completed.missing_data {
-                Some(lack) => copies.insert(completed.to, lack),
-                None => copies.remove(&completed.to),
-            };
         }
         self.replicas.retain(|shard, copies| {
             let current = match &view.collections {
@@ -122,21 +83,6 @@ impl Incomplete {
         });
     }
 
-    /// Removes the finished transfers from the pending list, and returns those whose target is Active.
-    fn take_completed(&mut self, view: &ClusterView) -> Vec<PendingReplica> {
-        let in_progress = |PendingReplica { shard, to, .. }: &mut PendingReplica| {
-            view.collection(&shard.collection).is_none_or(|current| {
-                let mut transfers = current.transfers.iter();
-                transfers.any(|transfer| transfer.shard == shard.shard && transfer.to == *to)
-            })
-        };
-        let over = self.pending.extract_if(.., |pending| !in_progress(pending));
-        let arrived = |replica: &PendingReplica| {
-            copy(view, &replica.shard, replica.to).is_some_and(Replica::is_active)
-        };
-        over.filter(arrived).collect()
-    }
-
     /// Call for every action sent to Qdrant, whatever the response. If a transfer's source is incomplete, its target is
     /// marked incomplete at once, because another task may be the leader by the time the transfer finishes.
     pub(crate) fn asked(&mut self, action: &RepairAction) {
@@ -144,19 +90,6 @@ impl Incomplete {
             && let Some(replicas) = self.replicas.get_mut(shard)
         {
             inherit(replicas, from, to);
-        }
-    }
-
-    /// Starts tracking the action's transfer, if any. Call once Qdrant has accepted the action.
-    pub(crate) fn begun(&mut self, action: &RepairAction) {
-        if let Some((shard, from, to)) = action.transfer() {
-            let replicas = self.replicas.get(shard);
-            self.pending.push(PendingReplica {
-                shard: shard.clone(),
-                from,
-                to,
-                missing_data: replicas.and_then(|replicas| replicas.get(&from)).copied(),
-            });
         }
     }
 
@@ -195,7 +128,8 @@ impl Incomplete {
 
 fn inherit(replicas: &mut missing_writes::IncompleteReplicas, from: PeerId, to: PeerId) {
     if let Some(lacks) = replicas.get(&from).copied() {
-        replicas.entry(to).or_insert(lacks);
+        let marked = replicas.entry(to).or_insert(lacks);
+        *marked = lacks.max(*marked);
     }
 }
 
@@ -268,61 +202,26 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_recovered_unobserved_during_a_rewrite_does_not_vote() {
-        let mut known = Incomplete::default();
-        let rewritten = [(shard(), [(PeerId(1), Some(MissingData::Unclear))].into())];
-        known.observe(&rewritten.into(), &seen("Dead", ""));
-        known.observe(&Found::new(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Unclear));
-    }
-
-    #[test]
-    fn a_replica_is_incomplete_until_it_is_replaced() {
+    fn a_replica_is_incomplete_until_its_content_is_found_equal() {
         let mut known = Incomplete::default();
         known.observe(&found(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
-        // A later comparison finds nothing, because newer writes hide the gap. The replica stays incomplete.
-        known.observe(
-            &[(shard(), ComparedReplicas::new())].into(),
-            &seen("Active", ""),
-        );
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
-        known.begun(&replicate());
-        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
-        known.observe(&Found::new(), &seen("Recovery", transfer));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
-        known.observe(&Found::new(), &seen("Active", ""));
+        // Qdrant recovers the replica on its own, but transfers only the writes that it knows are missing.
+        for state in ["Active", "Dead", "Active"] {
+            known.observe(&Found::new(), &seen(state, ""));
+            assert_eq!(lacks(&known), Some(MissingData::Writes));
+        }
+        let equal = [(shard(), [(PeerId(1), None), (PeerId(2), None)].into())];
+        known.observe(&equal.into(), &seen("Active", ""));
         assert_eq!(lacks(&known), None);
-    }
-
-    #[test]
-    fn a_replica_inherits_the_missing_data_of_its_source() {
-        let mut known = Incomplete::default();
-        let first = [(shard(), [(PeerId(1), Some(MissingData::Points))].into())].into();
-        known.observe(&first, &seen("Active", ""));
-        known.begun(&replicate());
-        known.observe(&Found::new(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Points));
     }
 
     #[test]
     fn a_mark_that_reaches_the_source_during_a_transfer_stays_on_the_target() {
         let mut known = Incomplete::default();
-        known.begun(&replicate());
+        known.asked(&replicate());
         let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         known.observe(&source.into(), &seen("Recovery", transfer));
-        known.observe(&Found::new(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
-    }
-
-    #[test]
-    fn a_failed_transfer_keeps_the_mark() {
-        let mut known = Incomplete::default();
-        known.observe(&found(), &seen("Active", ""));
-        known.begun(&replicate());
-        known.observe(&Found::new(), &seen("Dead", ""));
-        // Qdrant recovers the replica on its own, but transfers only the writes that it knows are missing.
         known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
     }

@@ -51,8 +51,8 @@ pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator
 
 /// The number of replicas on eligible peers that count when the one on the draining peer `from` is dropped.
 ///
-/// An inactive replica needs only one replacement, and then marked replicas count too: they cannot be compared or
-/// rebuilt until it is gone.
+/// An inactive replica needs only one replacement, and then marked replicas count too: they cannot be compared
+/// until it is gone.
 pub(crate) fn remaining_after_drain(view: &ClusterView, shard: &Shard, from: PeerId) -> usize {
     let stays = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
     let replacements = replacement_peers(shard, from).filter(stays).count();

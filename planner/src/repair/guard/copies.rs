@@ -1,5 +1,7 @@
 //! Preconditions for creating, moving and dropping replicas, and for aborting and restarting transfers.
 
+use std::collections::BTreeSet;
+
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{
@@ -13,7 +15,6 @@ use crate::repair::guard::checks::{
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
 use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::MissingData;
 use crate::repair::room::{Reserve, Room, Size};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{
@@ -97,7 +98,8 @@ pub(crate) fn away(settings: &ControllerSettings, view: &ClusterView, peer: Peer
 /// A replica may be dropped in four cases:
 /// * its peer is dead, and the shard has a healthy replica elsewhere;
 /// * its peer is shutting down, and an eligible peer has an Active replica;
-/// * its peer is draining, and other peers have as many replicas as [`drain_factor`] requires;
+/// * its peer is draining, other peers have as many replicas as [`drain_factor`] requires, and they are not just
+///   copies of each other;
 /// * the controller created an extra replica of the shard.
 pub(super) fn may_drop(
     settings: &ControllerSettings,
@@ -141,9 +143,12 @@ pub(super) fn may_drop(
             let rest = remaining_after_drain(view, replica_set, peer);
             let reported = reported_factor(view, &shard.collection)?;
             let factor = drain_factor(view, shard, replica_set, peer, reported);
-            match rest >= min_remaining_replicas(factor, view) {
-                true => Ok(()),
-                false => Err(Refusal::StillWanted(shard.clone())),
+            if rest < min_remaining_replicas(factor, view) {
+                return Err(Refusal::StillWanted(shard.clone()));
+            }
+            match is_only_other_witness(view, shard, replica_set, peer) {
+                true => Err(Refusal::NotCompared(shard.clone())),
+                false => Ok(()),
             }
         }
         Liveness::Alive => match view.service.extra.get(shard) {
@@ -152,6 +157,20 @@ pub(super) fn may_drop(
         },
         _ => Err(not_dead(view, peer)),
     }
+}
+
+/// Whether the other replicas were copied from each other, so that only the one on `peer` can have what their source
+/// has lost. A comparison ends that state. It needs every replica to be Active on a task that supports it, so
+/// otherwise there is nothing to wait for.
+fn is_only_other_witness(view: &ClusterView, name: &ShardRef, shard: &Shard, peer: PeerId) -> bool {
+    let compares = |(id, replica): (&PeerId, &Replica)| {
+        replica.is_active() && view.peers.get(id).is_some_and(|it| it.details.compares)
+    };
+    let all: BTreeSet<_> = shard.replicas.keys().copied().collect();
+    let others = &all - &[peer].into();
+    view.service.lineages.get(name).is_some_and(|lineage| {
+        others.len() > 1 && !lineage.are_independent(&others) && shard.replicas.iter().all(compares)
+    })
 }
 
 /// An extra replica may only be dropped while all peers are eligible and no transfer is running, so that it is not
@@ -176,7 +195,6 @@ fn may_drop_extra(
     if !replica_set.replicas.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
-    // Check `missing_data` too: a replica stays marked for missed writes even after later writes hide the gap.
     if !extra.agree(replica_set)
         || replica_set
             .replicas
@@ -204,8 +222,8 @@ fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Ref
     }
 }
 
-/// Checks that a shard may be replicated from `from` to `to`. An existing replica on `to` may be overwritten if
-/// Qdrant has stopped trying to recover it, or if it is known to be missing data.
+/// Checks that a shard may be replicated from `from` to `to`. An existing replica on `to` may be overwritten only if
+/// it is not Active and Qdrant has stopped trying to recover it.
 pub(super) fn may_replicate(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -224,7 +242,7 @@ pub(super) fn may_replicate(
     if let Some(replica) = replica_set.replicas.get(&to) {
         // The transfer overwrites the existing replica.
         if replica.is_active() {
-            return may_rebuild(settings, view, shard, replica_set, (from, to));
+            return Err(Refusal::Target(to));
         }
         let left = settings.resync_timeout.saturating_sub(replica.inactive_for);
         if !left.is_zero() {
@@ -232,53 +250,6 @@ pub(super) fn may_replicate(
         }
     }
     Ok(())
-}
-
-/// An Active replica may only be rebuilt if it is proven to be missing data and the source is complete. The shard
-/// has one replica fewer during the rebuild, so all desired replicas must be Active on peers that keep running.
-/// That includes a draining peer, whose replica may not be dropped before this one is complete.
-fn may_rebuild(
-    settings: &ControllerSettings,
-    view: &ClusterView,
-    shard: &ShardRef,
-    replica_set: &Shard,
-    (from, to): (PeerId, PeerId),
-) -> Result<(), Refusal> {
-    no_transfer_anywhere(view)?;
-    let missing_data = |peer| {
-        replica_set
-            .replicas
-            .get(&peer)
-            .and_then(|replica| replica.missing_data)
-    };
-    if !missing_data(to).is_some_and(MissingData::is_proven) {
-        return Err(Refusal::Target(to));
-    }
-    if missing_data(from).is_some() {
-        return Err(Refusal::Outdone(from));
-    }
-    if view.age > settings.fresh {
-        return Err(Refusal::Stale(view.age));
-    }
-    let eligible = view
-        .peers
-        .values()
-        .filter(|peer| peer.is_eligible())
-        .count();
-    let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
-    let holders = replica_set.replicas.iter().filter_map(|(id, replica)| {
-        let peer = view.peers.get(id)?;
-        let keeps_running =
-            peer.is_eligible() || (peer.leaving && view.alive(*id) && !peer.details.ending);
-        (replica.is_active() && keeps_running).then_some((*id, peer))
-    });
-    let is_whole = holders.clone().count() >= wanted.max(replica_set.replicas.len());
-    // ECS is waiting to stop a draining task, so without protection it must not hold the only Active replica.
-    let mut others = holders.filter(|(id, _)| *id != to);
-    match is_whole && others.any(|(_, peer)| peer.is_eligible() || peer.is_protected()) {
-        true => Ok(()),
-        false => Err(Refusal::NotWhole(shard.clone())),
-    }
 }
 
 /// A replica may move off a peer that is draining or shutting down. Any other move is optional.

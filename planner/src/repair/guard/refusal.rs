@@ -56,8 +56,12 @@ pub enum Refusal {
     CopyMayReturn(ShardRef, PeerId),
     /// The shard would be under-replicated.
     StillWanted(ShardRef),
-    /// Consecutive comparisons have not yet found the shard's replicas identical.
+    /// Comparisons have not yet found the shard's replicas identical.
     NotCompared(ShardRef),
+    /// No majority of independent replicas disagrees with this peer's replica on a point.
+    NotOutvoted(PeerId),
+    /// A value on this peer's replica is not saved in the store.
+    NotSaved(PeerId),
     /// A backup is running and may need the replica.
     BackingUp,
     /// The peer still holds this many replicas.
@@ -182,6 +186,13 @@ impl fmt::Display for Refusal {
                     f,
                     "the replicas of {shard} have not been verified as identical"
                 )
+            }
+            Self::NotOutvoted(peer) => write!(
+                f,
+                "no majority of independent replicas outvotes peer {peer}"
+            ),
+            Self::NotSaved(peer) => {
+                write!(f, "the values on peer {peer} are not saved in the store")
             }
             Self::Holds(peer, replicas) => write!(f, "peer {peer} still holds {replicas} replicas"),
             Self::Unsettled(peer) => write!(

@@ -5,21 +5,23 @@ use super::{Refusal, changes_allowed};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Replica};
-use crate::repair::missing_writes::MissingData;
+use crate::repair::content::{Values, vote};
+use crate::repair::lineage::Lineage;
 
-/// Checks that outvoted points on `to` may be overwritten with their values from `from`.
+/// Checks that points on `to` may be overwritten with the majority's values. Each of `points` comes with whether the
+/// store holds the value that it has on `to`.
 ///
 /// The overwrite can undo a client's concurrent write on `to` until the next read detects that. So `to` must already
-/// be marked as incomplete in the cluster metadata, which stops it from being a source or outvoting another replica.
-/// All replicas, at least three, must also be Active, so that two others receive that write.
+/// be marked as incomplete in the cluster metadata, which stops it from being a source. All replicas must also be
+/// Active, so that the majority receives that write.
 ///
 /// # Errors
 /// The first precondition that does not hold.
-pub fn may_rewrite(
+pub fn may_rewrite<'a>(
     view: &ClusterView,
-    shard: &ShardRef,
-    from: PeerId,
-    to: PeerId,
+    (shard, to): (&ShardRef, PeerId),
+    witnesses: &Lineage,
+    points: impl IntoIterator<Item = (&'a Values, bool)>,
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
     let collection = readable(view, &shard.collection)?;
@@ -27,25 +29,25 @@ pub fn may_rewrite(
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
         return Err(transfer_refusal(&shard.collection, transfer));
     }
+    // Allow draining peers. A drain may wait for the comparison, so waiting for the drain here would deadlock.
     let intact = |(peer, replica): (&PeerId, &Replica)| {
         replica.is_active()
-            && replica.missing_data != Some(MissingData::Writes)
-            // Allow draining peers. A drain waits until no replica is marked incomplete, so waiting for the drain here
-            // would deadlock.
             && view.alive(*peer)
             && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };
-    if replicas.len() < 3 || !replicas.iter().all(intact) {
+    if !replicas.iter().all(intact) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
-    if replicas
-        .get(&from)
-        .ok_or(Refusal::Source(from))?
-        .missing_data
-        .is_some()
-    {
-        return Err(Refusal::Outdone(from));
-    }
     let marked = replicas.get(&to).and_then(|replica| replica.missing_data);
-    marked.map(drop).ok_or(Refusal::Target(to))
+    marked.ok_or(Refusal::Target(to))?;
+    for (values, is_saved) in points {
+        let outvoted = vote(values, witnesses).is_some_and(|it| it.outvoted.contains(&to));
+        if !outvoted || !values.keys().eq(replicas.keys()) {
+            return Err(Refusal::NotOutvoted(to));
+        }
+        if !is_saved && values.get(&to).is_some_and(Option::is_some) {
+            return Err(Refusal::NotSaved(to));
+        }
+    }
+    Ok(())
 }

@@ -22,7 +22,7 @@ use crate::repair::plan_builder::PlanBuilder;
 pub(crate) type Step = fn(&mut PlanBuilder<'_>) -> bool;
 
 /// All steps, most urgent first.
-pub(crate) const ALL: [Step; 19] = [
+pub(crate) const ALL: [Step; 18] = [
     abort_stuck_transfers::abort_stuck_transfers,
     stream_to_older_qdrant::stream_to_older_qdrant,
     remove_dead_peers::remove_dead_peers,
@@ -36,7 +36,6 @@ pub(crate) const ALL: [Step; 19] = [
     drain_task::drain_task,
     replace_missing_copies::replace_missing_copies,
     drop_extra_copies::drop_extra_copies,
-    replace_missing_copies::remake_incomplete_copies,
     admit_tasks::permit_next_ready_task,
     choose_task_to_drain::choose_task_to_drain,
     spread_over_zones::spread_over_zones,

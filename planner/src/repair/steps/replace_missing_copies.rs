@@ -1,11 +1,11 @@
-//! Steps: create missing replicas, in parallel as far as the transfer limits allow, and rebuild incomplete ones.
+//! Steps: create missing replicas, in parallel as far as the transfer limits allow.
 
 use core::time::Duration;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::cluster_view::{Collection, Replica, Shard};
+use crate::repair::cluster_view::{Collection, Shard};
 use crate::repair::placement::{ReplicaTarget, sources};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::room::Reserve;
@@ -45,41 +45,6 @@ pub(crate) fn replace_missing_copies(builder: &mut PlanBuilder<'_>) -> bool {
         let replacement_wait = builder.replacement_due();
         replicate(builder, degraded, &purpose, replacement_wait)
     }) || each_degraded(builder, resync)
-}
-
-/// Rebuilds replicas that are known to be missing data, using a complete replica as the source.
-pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
-    let view = builder.view;
-    for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
-        for (id, shard) in &collection.shards {
-            let missing_data =
-                |(peer, replica): (&PeerId, &Replica)| Some((*peer, replica.missing_data?));
-            let proven = shard.replicas.iter().filter_map(missing_data);
-            for (to, lack) in proven.filter(|(_, lack)| lack.is_proven()) {
-                let healthy = ShardHealth::of(view, shard).healthy;
-                let sources = sources(view, shard, &healthy, to);
-                let Some(from) = sources.into_iter().find(|from| *from != to) else {
-                    continue;
-                };
-                let name = ShardRef {
-                    collection: name.clone(),
-                    shard: *id,
-                };
-                if !builder.no_transfer_running() {
-                    return false;
-                }
-                if !may_overwrite(builder, &name, shard, to) {
-                    continue;
-                }
-                let shard = name;
-                let action = RepairAction::Replicate { shard, from, to };
-                if builder.offer(action, Purpose::Lacks(lack)) {
-                    return true;
-                }
-            }
-        }
-    }
-    false
 }
 
 /// A shard that is under-replicated or has an unhealthy replica.

@@ -1,48 +1,21 @@
 //! Checks that replicas with the same clocks but different points are repaired from the majority while a client writes,
 //! and that an alarm lists the points on which no majority agrees.
-//!
-//! The cases simulate a late write: they write an old value to one replica through Qdrant's internal port while the
-//! controller is paused.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use anyhow::{Context, bail};
-use planner::repair::content::FEW_POINTS;
-use qdrant_api::{ApiKey, Client, PointId, StoredPoints};
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use anyhow::ensure;
+use serde_json::json;
 
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
-use super::{DIVERGENCE_TIMEOUT, ONE_SHARD, divergence, holder_tasks, nothing_differs};
-use crate::direct::Direct;
+use super::divergence;
+use super::shard::{POINTS, Shard, Versions, eventually, host, internal};
 use crate::observe::ask;
 use crate::observe::sample::Sample;
-use crate::world::points::rest::Rest;
 
-/// The points that are written once at the start, with version 1.
-const POINTS: Range<u64> = 0..100;
-/// The points that the client overwrites continuously. They share scroll pages with the other points.
-const BUSY: Range<u64> = 40..60;
-/// Delay between two client writes.
-const WRITE_PAUSE: Duration = Duration::from_millis(50);
-
-/// The version of each point.
-type Versions = BTreeMap<u64, u64>;
-
-struct Shard<'w> {
-    world: &'w World,
-    holders: [Arc<Task>; 3],
-    direct: Direct,
-}
-
-/// One replica has so many stale points that it is replaced by a shard transfer. It is also missing one point and still
-/// has a deleted one, so the point counts match.
+/// One replica has several pages of stale points. It is also missing one point and still has a deleted
+/// one, so the point counts match.
 pub(super) async fn outvoted(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
-    let many = 1000..1100 + FEW_POINTS;
+    let many = 1000..2100;
     shard.write(0, many.clone(), 1).await?;
     let old = shard
         .save(&many.clone().chain([50_000, 99]).collect::<Vec<_>>())
@@ -59,7 +32,7 @@ pub(super) async fn outvoted(world: &World) -> Result<(), Failure> {
     shard.repaired_under_writes(expected).await
 }
 
-/// Every replica has a stale point, so none can be a transfer source. Strict mode limits clients to small pages.
+/// Every replica has a stale point. Strict mode limits clients to small pages.
 pub(super) async fn each_outvoted(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let [first, second, third] = &shard.holders;
@@ -146,220 +119,78 @@ pub(super) async fn contended(world: &World) -> Result<(), Failure> {
     shard.ends_with(&expected).await
 }
 
-impl<'w> Shard<'w> {
-    async fn create(world: &'w World) -> Result<Self, Failure> {
-        form(world).await?;
-        let since = world.timeline.now();
-        world
-            .create(&world.leader()?, COLLECTION, ONE_SHARD)
+/// One replica loses a point of 9 MB and the points behind it, more than strict mode allows in one write.
+pub(super) async fn limits(world: &World) -> Result<(), Failure> {
+    let shard = Shard::create(world).await?;
+    let [first, damaged, _] = &shard.holders;
+    let lost = shard.absent(200..290).await?;
+    let leader = world.leader()?;
+    ask::pause(&leader, true).await?;
+    shard.write(0, 200..290, 1).await?;
+    let payload = json!({"version": 1, "file": "x".repeat(9 << 20)});
+    let large = json!({"points": [{"id": 200, "vector": [1, 0, 0, 0], "payload": payload}]});
+    let path = format!("/collections/{COLLECTION}/points?wait=true");
+    shard.direct.put(&host(first), &path, &large).await?;
+    let strict = json!({"enabled": true, "upsert_max_batchsize": 64, "write_rate_limit": 6000});
+    let strict = json!({"strict_mode_config": strict});
+    (shard.direct.change(&host(first), COLLECTION, &strict)).await?;
+    shard.damage(&[(damaged, &lost)]).await?;
+    eventually("every point that Qdrant accepts is repaired", async || {
+        let count = shard
+            .direct
+            .count_copy(&host(damaged), COLLECTION, 0)
             .await?;
-        world
-            .repaired("the collection was created", since, world.size())
+        ensure!(count == 190, "the damaged replica has {count} points");
+        let ids = [200.into()];
+        let large = internal(damaged)?
+            .replica_points(COLLECTION, 0, &ids)
             .await?;
-        let holders = holder_tasks(world, world.ecs.running())?.try_into();
-        let holders = holders.map_err(|_| {
-            Failure::new(
-                "three tasks hold replicas",
-                "a different number of tasks do",
-            )
-        })?;
-        let shard = Self {
-            world,
-            holders,
-            direct: Direct::new()?,
-        };
-        shard.write(0, POINTS, 1).await?;
-        Ok(shard)
-    }
-
-    async fn write(
-        &self,
-        node: usize,
-        ids: impl IntoIterator<Item = u64>,
-        version: u64,
-    ) -> Result<(), Failure> {
-        let point = |id| json!({"id": id, "vector": [version, 0.5, 0.25, 1.0], "payload": {"version": version}});
-        let points: Vec<Value> = ids.into_iter().map(point).collect();
-        let path = format!("/collections/{COLLECTION}/points?wait=true&ordering=weak");
-        let through = self
-            .holders
-            .get(node % self.holders.len())
-            .context("choose a node")?;
-        self.direct
-            .put(&host(through), &path, &json!({"points": points}))
-            .await?;
+        ensure!(large.first().is_some_and(|it| it.payload == payload));
         Ok(())
-    }
-
-    async fn save(&self, ids: &[u64]) -> Result<StoredPoints, Failure> {
-        let ids: Vec<PointId> = ids.iter().copied().map(PointId::from).collect();
-        let stored = internal(&self.holders[0])?
-            .stored_points(COLLECTION, 0, &ids)
-            .await;
-        Ok(stored.context("read points from a replica")?)
-    }
-
-    async fn damage(&self, late_writes: &[(&Arc<Task>, &StoredPoints)]) -> Result<(), Failure> {
-        let leader = self.world.leader()?;
-        ask::pause(&leader, true).await?;
-        self.expect_repairs("late writes put old values on single replicas");
-        for (task, points) in late_writes {
-            let written = internal(task)?
-                .overwrite_points(COLLECTION, 0, points)
-                .await;
-            written.context("write to one replica")?;
-        }
-        Ok(ask::pause(&leader, false).await?)
-    }
-
-    fn expect_repairs(&self, why: &str) {
-        self.holders
-            .iter()
-            .for_each(|task| self.world.repairing.harm(task));
-        self.world.fault(&self.holders.each_ref(), why);
-    }
-
-    async fn alarm(&self, expected: impl Fn(&str) -> bool) -> Result<(), Failure> {
-        let raised = |sample: &Sample| match divergence(sample) {
-            Some(alarm) if expected(&alarm) => Ok(()),
-            other => bail!("{other:?}"),
-        };
-        self.world
-            .until("the alarm names the points", DIVERGENCE_TIMEOUT, raised)
-            .await
-            .map(drop)
-    }
-
-    /// Checks that the alarm is raised and then clears while a client writes, and that no write is lost.
-    async fn repaired_under_writes(&self, mut expected: Versions) -> Result<(), Failure> {
-        let mut idle = expected.clone();
-        idle.retain(|id, _| !BUSY.contains(id));
-        let stop = AtomicBool::new(false);
-        let repair = async {
-            self.alarm(|text| text.contains("disagrees with the majority on"))
-                .await?;
-            self.until_repaired(&idle).await?;
-            nothing_differs(self.world).await?;
-            stop.store(true, Ordering::Relaxed);
-            Ok(())
-        };
-        let client = async {
-            for (id, version) in BUSY.cycle().zip(10..) {
-                if stop.load(Ordering::Relaxed) {
-                    break;
-                }
-                self.write(0, [id], version).await?;
-                expected.insert(id, version);
-                tokio::time::sleep(WRITE_PAUSE).await;
-            }
-            Ok::<_, Failure>(())
-        };
-        tokio::try_join!(repair, client)?;
-        self.all_hold(&expected).await
-    }
-
-    /// Waits until each replica holds these point versions. The alarm may clear prematurely once, because a comparison
-    /// that was already running when the replicas were corrupted finds only some of the differences.
-    async fn until_repaired(&self, expected: &Versions) -> Result<(), Failure> {
-        let mut ids: BTreeSet<u64> = POINTS.chain(expected.keys().copied()).collect();
-        ids.retain(|id| !BUSY.contains(id));
-        let path = format!("/collections/{COLLECTION}/shards/0/points");
-        let (request, deadline) = (
-            json!({"ids": ids, "with_payload": true}),
-            Instant::now() + DIVERGENCE_TIMEOUT,
-        );
-        for task in &self.holders {
-            loop {
-                // A replica that is being replaced refuses reads.
-                let response = self.direct.post(&host(task), &path, &request).await;
-                if response.as_ref().ok().and_then(versions).as_ref() == Some(expected) {
-                    break;
-                }
-                if Instant::now() > deadline {
-                    return Err(Failure::new(
-                        "the points are repaired",
-                        format!("{}: {response:?}", task.name()),
-                    ));
-                }
-                tokio::time::sleep(timing::WATCH / 20).await;
-            }
-        }
-        Ok(())
-    }
-
-    async fn ends_with(&self, expected: &Versions) -> Result<(), Failure> {
-        nothing_differs(self.world).await?;
-        self.all_hold(expected).await
-    }
-
-    async fn all_hold(&self, expected: &Versions) -> Result<(), Failure> {
-        let world = self.world;
-        world
-            .repaired("the replicas differed", world.timeline.now(), world.size())
-            .await?;
-        let (leader, unlimited) = (
-            world.leader()?,
-            json!({"strict_mode_config": {"enabled": false}}),
-        );
-        for task in &self.holders {
-            // Disable strict mode through every task: only the responding node is known to have applied the change.
-            self.direct
-                .change(&host(task), COLLECTION, &unlimited)
-                .await?;
-            self.holds(task, expected).await?;
-        }
-        let metric = format!(
-            r#"entrypoint_shard_comparison_age_seconds{{collection="{COLLECTION}",shard="0"}}"#
-        );
-        match ask::figure(&ask::client().context("build a client")?, &leader, &metric).await {
-            Some(_) => Ok(()),
-            None => Err(Failure::new(
-                "the leader reports the age of the comparison",
-                metric,
-            )),
-        }
-    }
-
-    async fn read(&self, task: &Task) -> Result<Versions, Failure> {
-        let rest = Rest::new().context("build a client")?;
-        Ok(rest
-            .copy(task, COLLECTION, 0)
-            .await
-            .context("read a replica")?)
-    }
-
-    async fn holds(&self, task: &Task, expected: &Versions) -> Result<(), Failure> {
-        let actual = self.read(task).await?;
-        if actual == *expected {
-            return Ok(());
-        }
-        let detail = format!("{} holds {actual:?}, expected {expected:?}", task.name());
-        Err(Failure::new(
-            "each replica holds the majority's points and every later write",
-            detail,
-        ))
-    }
+    })
+    .await?;
+    super::nothing_differs(world).await
 }
 
-fn versions(points: &Value) -> Option<Versions> {
-    let version = |point: &Value| {
-        Some((
-            point.get("id")?.as_u64()?,
-            point.pointer("/payload/version")?.as_u64()?,
-        ))
+/// A new leader continues the comparison of a shard that takes long to read.
+pub(super) async fn resumed(world: &World) -> Result<(), Failure> {
+    let shard = Shard::create(world).await?;
+    let leader = world.leader()?;
+    ask::pause(&leader, true).await?;
+    shard.write(0, 100..20_000, 1).await?;
+    // The comparison reads one page of 512 points a second.
+    let strict = json!({"strict_mode_config": {"enabled": true, "read_rate_limit": 1200}});
+    (shard.direct.change(&host(&leader), COLLECTION, &strict)).await?;
+    ask::pause(&leader, false).await?;
+    let position = async |shard: &Shard<'_>| {
+        let record = shard.record("entrypoint.compared_until").await?;
+        anyhow::Ok(
+            record
+                .pointer("/0/next")
+                .and_then(|id| id.as_u64())
+                .unwrap_or(0),
+        )
     };
-    points.as_array()?.iter().map(version).collect()
-}
-
-fn host(task: &Task) -> String {
-    task.address.to_string()
-}
-
-fn internal(task: &Task) -> anyhow::Result<Client> {
-    let base = format!("http://{}:6335", task.address).parse()?;
-    Ok(Client::new(
-        base,
-        Some(ApiKey::new(&task.api_key)?),
-        timing::WATCH,
-    )?)
+    let reached = eventually("the position is recorded", async || {
+        let at = position(&shard).await?;
+        ensure!((6000..10_000).contains(&at), "it is {at}");
+        Ok(at)
+    })
+    .await?;
+    world.repairing.harm(&leader);
+    let shard = shard.without(&leader, "it is comparing the shard").await?;
+    let left_at = position(&shard).await?;
+    let next = eventually("the comparison goes on", async || {
+        let at = position(&shard).await?;
+        ensure!(at != left_at, "it stays at {at}");
+        Ok(at)
+    })
+    .await?;
+    match next > reached {
+        true => Ok(()),
+        false => Err(Failure::new(
+            "a new leader continues the comparison",
+            format!("it went from {reached} to {next}"),
+        )),
+    }
 }

@@ -1,0 +1,90 @@
+//! Tells a write that is still in flight from one that some replicas will never receive.
+//!
+//! A write that is interrupted, or retried under another clock, leaves one clock with different ticks on the replicas.
+//! If its writer is gone, that gap never closes, so the content comparison must not wait for it.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::PeerId;
+use crate::repair::missing_writes::Ticks;
+
+/// How long a gap must be unchanged to count as permanent. Qdrant deactivates a replica that is unresponsive for two
+/// seconds (patch `silent-holders`). If the write arrives later after all, the next read of its points finds it.
+pub const PERMANENT_AFTER: Duration = Duration::from_secs(3);
+
+type Clock = (PeerId, u32);
+
+/// The clocks of one shard whose ticks differ between its replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClockGaps {
+    gaps: BTreeMap<Clock, Gap>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Gap {
+    ticks: BTreeMap<PeerId, u64>,
+    /// For how long the ticks have been the same in every read.
+    unchanged: Duration,
+}
+
+impl Gap {
+    fn newest(&self) -> u64 {
+        self.ticks.values().copied().max().unwrap_or(0)
+    }
+
+    fn behind(&self) -> BTreeSet<PeerId> {
+        let older = self.ticks.iter().filter(|(_, tick)| **tick < self.newest());
+        older.map(|(peer, _)| *peer).collect()
+    }
+}
+
+impl ClockGaps {
+    /// Records a read of every replica's ticks, `step` after the previous one.
+    pub fn observe(&mut self, read: &BTreeMap<PeerId, Ticks>, step: Duration) {
+        let clocks: BTreeSet<_> = read.values().flat_map(BTreeMap::keys).collect();
+        let gaps = clocks.into_iter().map(|clock| {
+            let tick = |all: &Ticks| all.get(clock).copied().unwrap_or(0);
+            let ticks = read.iter().map(|(peer, all)| (*peer, tick(all))).collect();
+            let same = self.gaps.get(clock).filter(|gap| gap.ticks == ticks);
+            let unchanged = same.map_or(Duration::ZERO, |gap| gap.unchanged + step);
+            (*clock, Gap { ticks, unchanged })
+        });
+        self.gaps = gaps.filter(|(_, gap)| !gap.behind().is_empty()).collect();
+    }
+
+    /// Whether, in the latest read, every replica has received all writes that any replica had in `before`, except
+    /// those that it will never receive.
+    pub fn caught_up(&self, before: &BTreeMap<PeerId, Ticks>) -> bool {
+        before.values().flatten().all(|(clock, tick)| {
+            self.gaps.get(clock).is_none_or(|gap| {
+                gap.unchanged >= PERMANENT_AFTER || gap.ticks.values().all(|now| now >= tick)
+            })
+        })
+    }
+
+    /// For each permanent gap, the replicas that have missed the write.
+    pub fn behind(&self) -> impl Iterator<Item = BTreeSet<PeerId>> {
+        let gaps = self.gaps.values();
+        gaps.filter(|gap| gap.unchanged >= PERMANENT_AFTER)
+            .map(Gap::behind)
+    }
+
+    /// The ticks that close the gaps which are unchanged since `earlier`, for each replica that needs some. `None` if
+    /// one of those gaps is not permanent yet.
+    pub fn to_close(&self, earlier: &Self) -> Option<BTreeMap<PeerId, Ticks>> {
+        let mut all = BTreeMap::<_, Ticks>::new();
+        for (clock, gap) in &self.gaps {
+            if (earlier.gaps.get(clock)).is_none_or(|old| old.ticks != gap.ticks) {
+                continue;
+            }
+            if gap.unchanged < PERMANENT_AFTER {
+                return None;
+            }
+            for peer in gap.behind() {
+                all.entry(peer).or_default().insert(*clock, gap.newest());
+            }
+        }
+        Some(all)
+    }
+}
