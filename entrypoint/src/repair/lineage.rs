@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
-use planner::repair::PlannedAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::lineage::{Lineage, LineageTracker, Lineages};
 use planner::repair::missing_writes::ComparedReplicas;
@@ -68,10 +67,9 @@ impl LineageRecord {
         self.tracker.observe(view)
     }
 
-    /// Accounts for the transfers among `changes`, before they are requested.
-    pub(super) fn expect(&mut self, changes: &[PlannedAction]) {
-        let transfers = changes.iter().filter_map(|it| it.action.transfer());
-        transfers.for_each(|(shard, from, to)| self.tracker.transfer(shard, from, to));
+    /// Accounts for a transfer, before it is requested.
+    pub(super) fn expect(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
+        self.tracker.transfer(shard, from, to);
     }
 
     /// Adds the lineages to `view`.
@@ -117,7 +115,7 @@ mod tests {
         record.write(&client).await.unwrap();
         assert!(keys.lock().unwrap().is_empty(), "nothing has changed");
         for id in [0, 1] {
-            record.tracker.transfer(&shard(id), PeerId(1), PeerId(3));
+            record.expect(&shard(id), PeerId(1), PeerId(3));
         }
         record.write(&client).await.unwrap();
         let stored = json!([{"families": [[1, 3]], "unknown": [], "shards": {"c": [0, 1]}}]);

@@ -23,12 +23,15 @@ impl Controller {
     pub(super) async fn act(&mut self, changes: &[PlannedAction], leadership: &Leadership) {
         let destructive = changes.iter().any(|planned| planned.action.is_final());
         // Record the copies first, because another task may be the leader by the time a transfer finishes.
+        let transfers = changes.iter().filter_map(|it| it.action.transfer());
+        let transfers: Vec<_> = transfers.collect();
         if let Some(lineage) = &mut self.lineage
-            && changes.iter().any(|it| it.action.transfer().is_some())
+            && !transfers.is_empty()
         {
-            lineage.expect(changes);
-            let shards = changes.iter().filter_map(|it| it.action.transfer());
-            shards.for_each(|(shard, ..)| self.findings.suspect(shard));
+            for (shard, from, to) in transfers {
+                lineage.expect(shard, from, to);
+                self.findings.suspect(shard);
+            }
             if let Err(error) = lineage.write(&self.client).await {
                 let what = "Skipping transfers, because their sources cannot be recorded";
                 tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));

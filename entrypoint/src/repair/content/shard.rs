@@ -86,12 +86,16 @@ struct Unsettled {
 }
 
 impl Unsettled {
+    fn overlaps(&self, ids: &IdRange) -> bool {
+        self.ranges.iter().any(|old| old.overlaps(ids))
+    }
+
     fn add(&mut self, page: Page) {
         let obstacle = page.obstacle();
         if obstacle.is_none() && !page.left.differs() {
             return;
         }
-        if !self.ranges.iter().any(|old| old.overlaps(&page.ids)) {
+        if !self.overlaps(&page.ids) {
             self.tally.merge(&page.left);
         }
         let obstacle = obstacle.map(|why| (page.ids.from.clone(), why));
@@ -280,7 +284,7 @@ impl Comparison {
     ) -> Result<(Page, Option<IdRange>)> {
         let (points, ids, rest) = self.reader.confirm(replicas, range).await?;
         let found = self.reader.tally(&points)?;
-        let is_known = !is_scan || self.unsettled.ranges.iter().any(|old| old.overlaps(&ids));
+        let is_known = !is_scan || self.unsettled.overlaps(&ids);
         if found.differs() && !(is_known && self.unsettled.tally.differs()) {
             self.raise_alarm(&found);
         }
