@@ -60,7 +60,7 @@ pub use points::{
 };
 pub use recovery_point::RecoveryPoint;
 pub use recreate::{CannotRecreate, Recreation};
-pub use replica::{ReplicaPage, StoredPoints, UpdateQueue};
+pub use replica::{ReplicaPage, SplitPoint, StoredPoints, UpdateQueue};
 pub use samples::{Nearest, Scored, WholePoint};
 pub use settled::SettledCollection;
 pub use shards::{Route, TransferMethod};

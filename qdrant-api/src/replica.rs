@@ -4,6 +4,7 @@
 //! They need a client [for the internal port](Client::at). REST can also scroll one replica, but encoding the vectors
 //! as JSON takes Qdrant several times as long.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use prost::Message;
@@ -18,13 +19,22 @@ const RAW_VECTORS: &str = "x-raw-vectors";
 
 /// Consecutive points of one replica, with payloads and vectors.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicaPage {
+pub struct ReplicaPage<Point = WholePoint> {
     /// The points, ordered by id.
-    pub points: Vec<WholePoint>,
+    pub points: Vec<Point>,
     /// The first id of the next page; `None` after the last page.
     pub next_page_offset: Option<PointId>,
     /// The size of Qdrant's response in bytes.
     pub bytes: usize,
+}
+
+/// A point whose dense vectors are plain numbers, which take a tenth of the time and the memory of JSON values.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SplitPoint {
+    /// The point without the vectors in `dense`.
+    pub rest: WholePoint,
+    /// The dense vectors whose components are all finite, by name. The unnamed vector has the empty name.
+    pub dense: BTreeMap<String, Vec<f32>>,
 }
 
 /// The writes that a replica has accepted but that are not visible to readers yet.
@@ -60,15 +70,24 @@ impl Client {
         offset: Option<&PointId>,
         limit: NonZeroU32,
     ) -> Result<ReplicaPage, Error> {
-        let request = messages::ScrollPoints {
-            collection_name: collection.to_owned(),
-            offset: offset.map(messages::PointId::new),
-            limit: limit.get(),
-            with_payload: ALL,
-            with_vectors: ALL,
-        };
-        let request = grpc::request([POINTS, "Scroll"], &for_shard(shard, &request));
-        self.call(request.for_points(limit.get() as usize), page)
+        let read = |response| page(response, messages::RetrievedPoint::into_rest);
+        self.call(scroll(collection, shard, offset, limit), read)
+            .await
+    }
+
+    /// Like [`Client::scroll_replica`], for a caller that reads many vectors.
+    ///
+    /// # Errors
+    /// As [`Client::scroll_replica`].
+    pub async fn scroll_replica_split(
+        &self,
+        collection: &str,
+        shard: u32,
+        offset: Option<&PointId>,
+        limit: NonZeroU32,
+    ) -> Result<ReplicaPage<SplitPoint>, Error> {
+        let read = |response| page(response, messages::RetrievedPoint::into_split);
+        self.call(scroll(collection, shard, offset, limit), read)
             .await
     }
 
@@ -187,14 +206,27 @@ fn get(collection: &str, shard: u32, ids: &[PointId]) -> Request {
     grpc::request([POINTS, "Get"], &for_shard(shard, &request)).for_points(ids.len())
 }
 
-fn page(response: messages::ScrollResponse) -> Option<ReplicaPage> {
+fn scroll(collection: &str, shard: u32, offset: Option<&PointId>, limit: NonZeroU32) -> Request {
+    let request = messages::ScrollPoints {
+        collection_name: collection.to_owned(),
+        offset: offset.map(messages::PointId::new),
+        limit: limit.get(),
+        with_payload: ALL,
+        with_vectors: ALL,
+    };
+    grpc::request([POINTS, "Scroll"], &for_shard(shard, &request)).for_points(limit.get() as usize)
+}
+
+fn page<Point>(
+    response: messages::ScrollResponse,
+    convert: fn(messages::RetrievedPoint) -> Option<Point>,
+) -> Option<ReplicaPage<Point>> {
     let bytes = response.encoded_len();
     let next_page_offset = match response.next_page_offset {
         Some(next) => Some(next.into_rest()?),
         None => None,
     };
-    let points = response.result.into_iter();
-    let points = points.map(messages::RetrievedPoint::into_rest);
+    let points = response.result.into_iter().map(convert);
     Some(ReplicaPage {
         points: points.collect::<Option<_>>()?,
         next_page_offset,

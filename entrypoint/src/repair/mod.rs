@@ -38,7 +38,6 @@ use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{self, RepairPlan};
 use qdrant_api::Client;
-use tokio::sync::watch as channel;
 
 use crate::config::RepairMode;
 use crate::events;
@@ -47,7 +46,7 @@ use crate::platform::discovery::Prober;
 use crate::qdrant::probe_commit;
 use crate::runtime::cluster::{count_copies, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
-use crate::runtime::status::{Cluster, ControllerStatus, SharedStatus};
+use crate::runtime::status::{Cluster, ControllerStatus};
 
 pub(crate) use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
@@ -74,7 +73,6 @@ pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
     mode: RepairMode,
-    shared_status: channel::Sender<SharedStatus>,
     findings: Findings,
     leadership: Leadership,
     memory: ControllerMemory,
@@ -110,7 +108,6 @@ impl Controller {
             client,
             settings,
             mode,
-            shared_status: findings.shared_status.clone(),
             findings,
             leadership,
             memory: ControllerMemory::default(),
@@ -192,7 +189,8 @@ impl Controller {
             .observe(&self.settings, step, &view, &self.memory, &plans);
         let collections = view.known().count();
         self.publish_plan(&plan, view);
-        self.shared_status
+        self.findings
+            .shared_status
             .send_modify(|shared_status| shared_status.status.details.unready = unready);
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
@@ -309,10 +307,12 @@ impl Controller {
         self.exclude_restoring(&mut view);
         self.mark_backup(&mut view);
         let mut found = BTreeMap::new();
-        self.shared_status.send_if_modified(|shared_status| {
-            found = std::mem::take(&mut shared_status.status.comparison.lacks);
-            false
-        });
+        self.findings
+            .shared_status
+            .send_if_modified(|shared_status| {
+                found = std::mem::take(&mut shared_status.status.comparison.lacks);
+                false
+            });
         let mut lineage = match self.lineage.take() {
             Some(known) => known,
             None => LineageRecord::read(&self.client).await?,
@@ -354,7 +354,14 @@ impl Controller {
     /// Excludes the collection that is being restored from repairs, by flagging it as resharding. Its replicas are
     /// either not Active yet or may still be empty.
     fn exclude_restoring(&self, view: &mut ClusterView) {
-        let filling = self.shared_status.borrow().status.restore.filling.clone();
+        let filling = self
+            .findings
+            .shared_status
+            .borrow()
+            .status
+            .restore
+            .filling
+            .clone();
         for name in filling {
             if let Observed::Known(all) = &mut view.collections
                 && let Some(Observed::Known(collection)) = all.get_mut(&name)
@@ -365,13 +372,19 @@ impl Controller {
     }
 
     fn moves_before_loads(&self) -> bool {
-        let shared_status = self.shared_status.borrow();
+        let shared_status = self.findings.shared_status.borrow();
         shared_status.status.restore.moves_before_loads
     }
 
     /// Records in `view` whether a backup depends on the current replicas.
     fn mark_backup(&self, view: &mut ClusterView) {
-        view.service.backing_up = self.shared_status.borrow().status.backups.holds_replicas;
+        view.service.backing_up = self
+            .findings
+            .shared_status
+            .borrow()
+            .status
+            .backups
+            .holds_replicas;
     }
 
     async fn probe(&self) -> Observed<bool> {
@@ -445,7 +458,7 @@ impl Controller {
 
     fn show(&self, page: serde_json::Value, idle: bool, complete: bool, cluster: Option<Cluster>) {
         let concerns = self.concerns.alarms(&self.settings);
-        self.shared_status.send_modify(|shared_status| {
+        self.findings.shared_status.send_modify(|shared_status| {
             shared_status.status.controller.plan = page;
             shared_status.status.controller.planned = Some(Instant::now());
             shared_status.status.controller.idle = idle;
@@ -475,7 +488,7 @@ impl LeaderJob for Controller {
     }
 
     fn end(&mut self) {
-        self.shared_status.send_modify(|shared_status| {
+        self.findings.shared_status.send_modify(|shared_status| {
             shared_status.status.controller = ControllerStatus {
                 plan: shown_plan::of_former_leader(),
                 ..ControllerStatus::default()

@@ -287,8 +287,9 @@ pub(crate) enum Vector {
 
 #[derive(PartialEq, Message)]
 pub(crate) struct DenseVector {
-    #[prost(float, repeated, tag = "1")]
-    pub data: Vec<f32>,
+    /// Packed floats, which prost would decode one at a time.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: Vec<u8>,
 }
 
 #[derive(PartialEq, Message)]

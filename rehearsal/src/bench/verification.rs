@@ -39,7 +39,7 @@ const QUERIES: usize = 500;
 const WINDOW: Duration = Duration::from_secs(10);
 /// Searches run this long before each window, while the controller pauses, or the comparison resumes and uses up any
 /// budget that it has saved.
-const WARM_UP: Duration = Duration::from_secs(2);
+const WARM_UP: Duration = Duration::from_secs(6);
 const INDEX_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Prints the comparison's rate and the search latency with and without it, for each run and as medians.

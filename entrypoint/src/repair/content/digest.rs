@@ -58,7 +58,7 @@ pub(crate) struct PageDigest {
 
 /// Reads and hashes one page. `client` connects to the internal port of the local Qdrant.
 ///
-/// Decoding and hashing take longer than Qdrant's read, so they run on a thread that yields to searches, and that does
+/// Decoding and hashing run on a thread that yields to searches, and that does
 /// not hold up the reconcile loop.
 ///
 /// # Errors
@@ -80,13 +80,13 @@ async fn read_and_hash(client: &Client, request: &PageRequest) -> Result<PageDig
     let read = |limit: usize| {
         let limit = u32::try_from(limit).ok().and_then(NonZeroU32::new);
         let limit = limit.unwrap_or(NonZeroU32::MIN);
-        client.scroll_replica(collection, shard, request.offset.as_ref(), limit)
+        client.scroll_replica_split(collection, shard, request.offset.as_ref(), limit)
     };
     let most = request.limit.get().min(MAX_POINTS) as usize;
     let (_, page) = super::largest_read(most, read).await?;
     let (mut all, mut points) = (Vec::new(), Vec::new());
     for point in &page.points {
-        let digest = digest(point, &request.tolerances);
+        let digest = digest_with(&point.rest, &point.dense, &request.tolerances);
         let projections = digest.sketches.iter().flat_map(|sketch| sketch.projections);
         let words = [digest.hash]
             .into_iter()
@@ -97,7 +97,7 @@ async fn read_and_hash(client: &Client, request: &PageRequest) -> Result<PageDig
                 .flat_map(u64::to_le_bytes),
         );
         if request.detailed {
-            points.push((point.id.clone(), digest));
+            points.push((point.rest.id.clone(), digest));
         }
     }
     Ok(PageDigest {
@@ -124,6 +124,11 @@ enum Numbers {
     SketchedVector,
 }
 
+enum Vector<'a> {
+    Json(&'a Value),
+    Dense(&'a [f32]),
+}
+
 /// An unambiguous encoding of a point that does not depend on the order of keys.
 #[derive(Default)]
 struct Canonical {
@@ -133,6 +138,15 @@ struct Canonical {
 }
 
 pub(crate) fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest {
+    digest_with(point, &BTreeMap::new(), tolerances)
+}
+
+/// The digest that the point has if the `dense` vectors are among its own.
+fn digest_with(
+    point: &WholePoint,
+    dense: &BTreeMap<String, Vec<f32>>,
+    tolerances: &Tolerances,
+) -> PointDigest {
     let mut canonical = Canonical::default();
     match &point.id {
         PointId::Num(number) => canonical.word(b'i', *number),
@@ -142,26 +156,33 @@ pub(crate) fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest
         Value::Null => canonical.value(&Value::Object(Map::new()), Numbers::Payload),
         payload => canonical.value(payload, Numbers::Payload),
     }
-    let vectors: BTreeMap<&str, &Value> = match &point.vector {
+    let mut vectors: BTreeMap<&str, Vector<'_>> = match &point.vector {
         Value::Null => BTreeMap::new(),
         Value::Object(named) => named
             .iter()
-            .map(|(name, vector)| (name.as_str(), vector))
+            .map(|(name, vector)| (name.as_str(), Vector::Json(vector)))
             .collect(),
-        unnamed => [("", unnamed)].into(),
+        unnamed => [("", Vector::Json(unnamed))].into(),
     };
+    vectors.extend(
+        dense
+            .iter()
+            .map(|(name, floats)| (name.as_str(), Vector::Dense(floats))),
+    );
     let mut sketches = Vec::new();
     for (name, vector) in vectors {
         canonical.text(name);
-        let Some(tolerance) = tolerances.get(name) else {
-            canonical.value(vector, Numbers::ExactVector);
-            continue;
-        };
-        canonical.value(vector, Numbers::SketchedVector);
-        sketches.push(sketch(
-            &std::mem::take(&mut canonical.components),
-            *tolerance,
-        ));
+        let tolerance = tolerances.get(name);
+        let numbers = tolerance.map_or(Numbers::ExactVector, |_| Numbers::SketchedVector);
+        match vector {
+            Vector::Json(vector) => canonical.value(vector, numbers),
+            Vector::Dense(floats) => {
+                canonical.word(b'[', floats.len() as u64);
+                canonical.components(floats, numbers);
+            }
+        }
+        let components = std::mem::take(&mut canonical.components);
+        sketches.extend(tolerance.map(|tolerance| sketch(&components, *tolerance)));
     }
     PointDigest {
         hash: hash(&canonical.exact),
@@ -181,6 +202,16 @@ impl Canonical {
         self.exact.extend(text.as_bytes());
     }
 
+    fn components(&mut self, floats: &[f32], numbers: Numbers) {
+        if let Numbers::SketchedVector = numbers {
+            return self.components.extend_from_slice(floats);
+        }
+        for float in floats {
+            let [a, b, c, d] = (float + 0.0).to_le_bytes();
+            self.exact.extend_from_slice(&[b'v', a, b, c, d]);
+        }
+    }
+
     fn value(&mut self, value: &Value, numbers: Numbers) {
         match value {
             Value::Null => self.exact.push(b'n'),
@@ -196,11 +227,7 @@ impl Canonical {
                         // Adding zero turns -0.0 into 0.0, which Qdrant treats as the same value.
                         self.floats.push((float + 0.0).to_bits());
                     }
-                    (Numbers::ExactVector, _) => {
-                        self.exact.push(b'v');
-                        self.exact.extend((float as f32 + 0.0).to_le_bytes());
-                    }
-                    (Numbers::SketchedVector, _) => self.components.push(float as f32),
+                    _ => self.components(&[float as f32], numbers),
                 }
             }
             Value::Array(items) => {
@@ -223,18 +250,25 @@ impl Canonical {
 fn sketch(components: &[f32], relative_tolerance: f64) -> Sketch {
     let (mut projections, mut squares) = ([0.0; 8], 0.0);
     let mut state = 0_u64;
-    for component in components.iter().copied().map(f64::from) {
+    for component in components {
+        let component = f64::from(*component);
         // The high bits of Knuth's linear congruential generator give the component's sign in each random projection.
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        for (bit, sum) in (56..).zip(&mut projections) {
-            *sum += if (state >> bit) & 1 == 0 {
-                component
-            } else {
-                -component
-            };
-        }
+        // The signs are random, so a branch would be mispredicted half of the time.
+        let signed = |bit: u32| f64::from_bits(component.to_bits() ^ ((state >> bit) << 63));
+        let [a, b, c, d, e, f, g, h] = projections;
+        projections = [
+            a + signed(56),
+            b + signed(57),
+            c + signed(58),
+            d + signed(59),
+            e + signed(60),
+            f + signed(61),
+            g + signed(62),
+            h + signed(63),
+        ];
         squares += component * component;
     }
     Sketch {
@@ -339,6 +373,19 @@ mod tests {
                 "{one}"
             );
         }
+    }
+
+    #[test]
+    fn a_vector_has_the_same_digest_as_numbers_and_as_json() {
+        let dense = BTreeMap::from(["", "cosine"].map(|name| (name.to_owned(), wave(0.0))));
+        let rest = WholePoint {
+            id: PointId::Num(1),
+            payload: Value::Null,
+            vector: json!({"between": [[1.0]]}),
+        };
+        let whole = json!({"": wave(0.0), "between": [[1.0]], "cosine": wave(0.0)});
+        let split = digest_with(&rest, &dense, &[("cosine".to_owned(), 0.002)].into());
+        assert_eq!(json!(split), json!(of(Value::Null, whole)));
     }
 
     /// Tasks of different versions must compute the same digest.

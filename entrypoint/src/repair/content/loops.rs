@@ -44,6 +44,8 @@ pub(super) struct ShardLoops {
     recorded: Option<Vec<Position>>,
     last_recorded: Instant,
     next_expiry: Instant,
+    /// Since when deleting the expired points fails, and why.
+    expiry_failure: Option<(Instant, String)>,
     /// Why the shards are unknown, if they are.
     unknown: Option<String>,
 }
@@ -56,6 +58,7 @@ impl ShardLoops {
             recorded: None,
             last_recorded: Instant::now(),
             next_expiry: Instant::now() + FIRST_EXPIRY,
+            expiry_failure: None,
             unknown: None,
         }
     }
@@ -121,7 +124,9 @@ impl ShardLoops {
         }
         self.next_expiry = Instant::now() + EXPIRY_INTERVAL;
         let owner = self.verifier.store_owner();
+        let since = self.expiry_failure.take().map(|(since, _)| since);
         if let Err(error) = self.verifier.saved_points.expire(owner).await {
+            self.expiry_failure = Some((since.unwrap_or_else(Instant::now), format!("{error:#}")));
             let what = "Failed to delete the saved points that have expired";
             tracing::warn!(event = events::REPAIR_FAILED, "{what}: {error:#}");
         }
@@ -157,6 +162,9 @@ impl LeaderJob for ShardLoops {
             return Vec::new();
         }
         let (rest, mut due) = (self.verifier.rest(), Vec::new());
+        if let Some((since, why)) = &self.expiry_failure {
+            due.push(Due::new("expired saved points", Some(*since), why).every(EXPIRY_INTERVAL));
+        }
         for (shard, it) in &self.loops {
             let progress = it.progress.borrow();
             let work = format_args!("shard {shard}");

@@ -289,12 +289,25 @@ impl Reader {
             request_page(&verifier, uri, request)
         });
         let requests: Vec<_> = requests.collect();
-        let pages = verifier
-            .throttle
-            .run(replicas, self.priority, try_join_all(requests))
-            .await;
+        let (throttle, priority) = (&verifier.throttle, self.priority);
+        let pages = match detailed {
+            // Simultaneous reads rarely see a write on only some replicas.
+            true => {
+                throttle
+                    .run(replicas, priority, try_join_all(requests))
+                    .await
+            }
+            // One at a time, so that a search finds the shard's other replicas idle.
+            false => {
+                let mut pages = Vec::new();
+                for (peer, request) in replicas.keys().zip(requests) {
+                    pages.push(throttle.run(&[(*peer, ())].into(), priority, request).await);
+                }
+                pages.into_iter().collect()
+            }
+        };
         self.last_read = Some(Instant::now());
-        let pages = pages?;
+        let pages: Vec<_> = pages?;
         let point_bytes = pages
             .iter()
             .filter_map(|page| page.bytes.checked_div(page.count));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use planner::ids::PeerId;
@@ -49,11 +49,8 @@ impl Saver {
             self.saved.clear();
         }
         let saved = self.saved.entry(reason).or_default();
-        if saved.len() >= MAX_REMEMBERED {
-            match reason {
-                Reason::NoMajority => return Ok(()),
-                Reason::Overwritten => saved.clear(),
-            }
+        if reason == Reason::Overwritten && saved.len() >= MAX_REMEMBERED {
+            saved.clear();
         }
         let new = points.iter().filter_map(|(id, values)| {
             let fingerprint = fingerprint(peer, id, values).filter(|it| !saved.contains(it))?;
@@ -63,6 +60,10 @@ impl Saver {
         if new.is_empty() {
             return Ok(());
         }
+        ensure!(
+            saved.len() < MAX_REMEMBERED,
+            "{MAX_REMEMBERED} values without a majority were saved today, and further ones exist only on their replicas"
+        );
         let (verifier, shard) = (&reader.verifier, &reader.shard);
         let (collection, id) = (&shard.collection.0, shard.shard.0);
         let cluster = verifier.client.collection_cluster(collection).await?;
