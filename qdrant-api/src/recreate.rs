@@ -203,6 +203,9 @@ fn object<'a>(
     value.and_then(Value::as_object).ok_or_else(field)
 }
 
+/// With this header, a Qdrant with the patch `request-limits` accepts settings beyond its limits. Others ignore it.
+pub(crate) const RESTORE: &str = "x-restore";
+
 impl Client {
     /// Creates `collection` from a [`Recreation`]. Qdrant waits up to `timeout_secs` for all replicas to become active,
     /// and reports success even if they have not.
@@ -218,12 +221,14 @@ impl Client {
     ) -> Result<(), Error> {
         let segments = ["collections", collection];
         let create = Request::new(Method::PUT, &segments).json(&with.create);
-        self.ask_done(waiting(create, timeout_secs)).await?;
+        self.ask_done(waiting(create.flag(RESTORE), timeout_secs))
+            .await?;
         let Some(change) = &with.change else {
             return Ok(());
         };
         let change = Request::new(Method::PATCH, &segments).json(change);
-        self.ask_done(waiting(change, timeout_secs)).await
+        self.ask_done(waiting(change.flag(RESTORE), timeout_secs))
+            .await
     }
 
     /// Re-applies the collection's strict mode, as the last step of recreating it.

@@ -186,7 +186,11 @@ impl Client {
         let body =
             json!({ "shard_key": key, "shards_number": shards, "replication_factor": copies });
         let request = Request::new(Method::PUT, &["collections", collection, "shards"]).json(&body);
-        self.ask_done(waiting(request, timeout_secs)).await
+        self.ask_done(waiting(
+            request.flag(crate::recreate::RESTORE),
+            timeout_secs,
+        ))
+        .await
     }
 
     /// `POST /collections/{c}/shards/delete`: deletes a shard key with all its shards and their data.

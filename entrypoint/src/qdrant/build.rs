@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
 /// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
-const EFFECTS_IF_MISSING: [(&str, &str); 20] = [
+const EFFECTS_IF_MISSING: [(&str, &str); 25] = [
     (
         "no-accidental-founder",
         "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
@@ -103,6 +103,26 @@ const EFFECTS_IF_MISSING: [(&str, &str); 20] = [
     (
         "raw-points",
         "a repaired vector can differ from its source by rounding or quantization, and strict mode can reject the repair",
+    ),
+    (
+        "exact-filters",
+        "before Qdrant 1.20, a filter can ignore must_not, so that a deletion removes too much, and a filtered search can find nothing",
+    ),
+    (
+        "contained-names",
+        "before Qdrant 1.20, a collection named .. or a crafted snapshot can change or delete files of other collections",
+    ),
+    (
+        "disk-reserve",
+        "a snapshot that does not fit can crash Qdrant, and points cannot be deleted from a full disk",
+    ),
+    (
+        "request-limits",
+        "one request with extreme settings or a deeply nested payload, or a new collection on full disks, can crash every node",
+    ),
+    (
+        "yielding-streams",
+        "changing a collection's settings during a backup or a transfer blocks writes until it ends",
     ),
 ];
 

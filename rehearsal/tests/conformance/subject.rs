@@ -18,6 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Limits the number of concurrent clusters in this test process.
 static ROOM: Semaphore = Semaphore::const_new(2);
+const UNSHARE: [&str; 2] = ["--map-root-user", "--mount"];
 static NEXT: AtomicU8 = AtomicU8::new(0);
 
 /// The environment of one test: an address block, a directory and a program.
@@ -108,6 +109,7 @@ impl Lab {
             env: env.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
             args: vec!["--uri".into(), self.uri(n)],
             key: None,
+            disk_mib: None,
         }
     }
 
@@ -149,6 +151,7 @@ pub struct Spec {
     env: BTreeMap<String, String>,
     args: Vec<String>,
     key: Option<String>,
+    disk_mib: Option<u64>,
 }
 
 impl Spec {
@@ -206,6 +209,33 @@ impl Spec {
         self
     }
 
+    /// Keep the node's files in a tmpfs of this size, which only the node sees and which ends with it. Returns `None`
+    /// if this machine cannot mount one.
+    pub fn small_disk(mut self, mib: u64) -> Option<Self> {
+        let mut probe = Command::new("unshare");
+        let probe = probe.args(UNSHARE).args(["true"]).status();
+        if !probe.is_ok_and(|status| status.success()) {
+            eprintln!("skipped: this machine cannot create a mount namespace");
+            return None;
+        }
+        self.disk_mib = Some(mib);
+        Some(self)
+    }
+
+    fn command(&self) -> Command {
+        let Some(mib) = self.disk_mib else {
+            return Command::new(&self.program);
+        };
+        let script =
+            format!(r#"mount -t tmpfs -o size={mib}m tmpfs "$PWD" && cd "$PWD" && exec "$@""#);
+        let mut command = Command::new("unshare");
+        command
+            .args(UNSHARE)
+            .args(["sh", "-c", &script, "sh"])
+            .arg(&self.program);
+        command
+    }
+
     /// The current contents of the node's `raft_state.json`.
     pub fn raft_state(&self) -> Value {
         let text = fs::read(self.dir.join("storage/raft_state.json")).unwrap();
@@ -232,7 +262,8 @@ impl Spec {
             .append(true)
             .open(self.dir.join("log"))
             .unwrap();
-        let child = Command::new(&self.program)
+        let child = self
+            .command()
             .args(&self.args)
             .current_dir(&self.dir)
             .env_clear()

@@ -46,11 +46,22 @@ async fn a_key_is_created_while_a_wal_delta_is_sent(lab: Lab) {
     promptly(create_key(&peers, "b")).await;
 }
 
-async fn a_key_is_created_while_a_target_waits_for_its_state(lab: Lab) {
+/// A request that waits 30 s for a state that shard 1 never gets.
+fn wait_for_partial() -> Call {
     const PARTIAL: u64 = 2;
-    let peers = with_a_key(&lab).await;
     let wait = Message::to_collection().number(2, 1).number(3, PARTIAL);
-    let wait = Call::new("CollectionsInternal/WaitForShardState", &wait.number(4, 30));
+    Call::new("CollectionsInternal/WaitForShardState", &wait.number(4, 30))
+}
+
+async fn a_deletion_ends_the_wait_for_a_state(lab: Lab) {
+    let (peers, wait) = (with_a_key(&lab).await, wait_for_partial());
+    let mut wait = Box::pin(peers[1].send(&wait));
+    stays_pending(&mut wait, s(1)).await;
+    promptly(peers[1].delete("/collections/c")).await.result();
+}
+
+async fn a_key_is_created_while_a_target_waits_for_its_state(lab: Lab) {
+    let (peers, wait) = (with_a_key(&lab).await, wait_for_partial());
     let mut wait = Box::pin(peers[1].send(&wait));
     stays_pending(&mut wait, s(1)).await;
     promptly(create_key(&peers, "b")).await;
@@ -92,6 +103,7 @@ super::proofs!("unlocked-transfers": [
     a_key_is_created_while_a_snapshot_is_sent,
     a_key_is_created_while_a_wal_delta_is_sent,
     a_key_is_created_while_a_target_waits_for_its_state,
+    a_deletion_ends_the_wait_for_a_state,
     a_target_does_not_wait_for_an_aborted_transfer,
     a_target_that_is_behind_does_not_accept_a_transfer,
     deleting_a_key_aborts_its_transfers,
