@@ -1,6 +1,7 @@
 //! The status of this task, written by the reconcile loop and the jobs, and read by the control port for
 //! `/v1/status`, `/v1/hello`, `/readyz` and `/livez`.
 
+mod alarm_fields;
 mod backups;
 mod canary;
 mod jobs;
@@ -79,7 +80,7 @@ pub struct Status {
     /// The texts of the active alarms.
     pub alarms: Vec<String>,
     /// The active alarms with their names.
-    #[serde(default)]
+    #[serde(flatten, with = "alarm_fields")]
     pub raised: Vec<Raised>,
     /// The task's memory, disk and other resource usage.
     #[serde(default)]
