@@ -7,6 +7,7 @@
 
 mod lock;
 mod raft;
+pub(crate) mod reserve;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -187,11 +187,15 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
                 _worker: AbortOnDropHandle::new(tokio::spawn(worker.run(called))),
             }
         });
-        let vitals = AbortOnDropHandle::new(tokio::spawn(sample_vitals(
+        let sampling = sample_vitals(
             Sampler::new(&config),
             qdrant.client().clone(),
             shared_status.clone(),
-        )));
+        );
+        let reserve = crate::platform::disk::reserve::keep(config.qdrant.storage_path.clone());
+        let vitals = AbortOnDropHandle::new(tokio::spawn(async {
+            tokio::join!(sampling, reserve);
+        }));
         let canary = Canary::new(
             qdrant.client().clone(),
             config.canary,
