@@ -44,6 +44,8 @@ mod repository;
 mod requests;
 #[path = "backup/restore_requests.rs"]
 mod restore_requests;
+#[path = "backup/restore_room.rs"]
+mod restore_room;
 #[path = "backup/restoring.rs"]
 mod restoring;
 #[path = "backup/resuming.rs"]

@@ -1,14 +1,45 @@
-//! Raises an alarm about collections that disaster recovery skipped or restored from an older backup. Disaster recovery
-//! pins the affected backup, and the alarm lasts until that backup is unpinned. The pin is needed because a client may
-//! recreate such a collection, after which no later backup shows that data is missing.
+//! Raises an alarm about the writes that disaster recovery lost, and the collections that it skipped or restored from an
+//! older backup. It pins the affected backup, and the alarm lasts until that backup is unpinned. The pin is needed
+//! because no later backup shows that data is missing, and the cluster may be stopped before an operator has looked.
 
+use anyhow::{Context, Result, bail};
 use planner::backup::catalog::KnownBackup;
 use planner::backup::folder::RecordRead;
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::{FORMAT, Pin};
 
 use super::BackupStore;
+use crate::store::Created;
 
-/// The owner of the pins that disaster recovery sets on backups with unrestored collections.
-pub(super) const PINNED_BY: &str = "the restore";
+/// The owner of the pins that disaster recovery sets.
+const PINNED_BY: &str = "the restore";
+
+/// Pins a backup with a description of the loss. A backup has only one pin, so an earlier one becomes part of it.
+/// Retention spares the backups of a running restore, also between the two.
+pub(super) async fn pin(backup_store: &BackupStore, backup: BackupId, loss: String) -> Result<()> {
+    let earlier = match backup_store.pin(backup).await {
+        RecordRead::Absent => None,
+        RecordRead::Good(pin) if pin.by == PINNED_BY && pin.why.starts_with(&loss) => return Ok(()),
+        RecordRead::Good(pin) => Some(format!("; pinned earlier by {}: {}", pin.by, pin.why)),
+        RecordRead::Refused(_) => Some("; it had an invalid pin".to_owned()),
+        RecordRead::Unread(why) => bail!("cannot read the pin of backup {backup}: {why}"),
+    };
+    if earlier.is_some() {
+        backup_store.remove(backup, BackupEntry::Pin).await?;
+    }
+    let pin = Pin {
+        format: FORMAT,
+        backup,
+        at: super::now().context("system time is out of range")?,
+        by: PINNED_BY.to_owned(),
+        why: loss + &earlier.unwrap_or_default(),
+    };
+    match backup_store.create(&pin).await? {
+        Created::Ours => Ok(()),
+        Created::Exists(_) => bail!("backup {backup} was pinned at the same time"),
+    }
+}
 
 /// The alarm text for the newest backup that disaster recovery pinned. If a pin is unreadable, returns the previous
 /// alarm text, `before`.
@@ -21,7 +52,7 @@ pub(super) async fn alarm(
         match backup_store.pin(id).await {
             RecordRead::Good(pin) if pin.by == PINNED_BY => {
                 return Some(format!(
-                    "disaster recovery did not restore all of backup {id}: {}. Restore what you need manually or accept the loss, then run `entrypoint backup unpin {id}`",
+                    "disaster recovery lost data (backup {id}): {}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {id}`",
                     pin.why
                 ));
             }

@@ -22,6 +22,8 @@ pub use planner::backup::restore::request::RestoreRequest as Ask;
 use planner::backup::restore::request::{
     ExistingCollections, Refusal, job_collections, meant, named_backup, newest_backup, opens,
 };
+use planner::backup::restore::room::check_room;
+use planner::capacity::Level;
 use planner::ids::{StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -206,6 +208,8 @@ pub struct LocalView {
     pub oldest_qdrant: Observed<String>,
     /// A member task whose version is too old to restore from another cluster's store, if there is one.
     pub outdated_member: Option<TaskId>,
+    /// The disk of each task that can hold a replica; `None` for one that is not measured.
+    pub disks: Vec<Option<Level>>,
 }
 
 /// Handles restore requests for the control port.
@@ -295,6 +299,7 @@ impl RestoreRequests {
             state: RestoreJobState::Running,
         };
         loss::ensure_expected(loss::replaced(&job), expected_lost)?;
+        check_room(&job, &manifest, &here.disks)?;
         if !ask.dry_run {
             // Reading the store takes time, so check again for a concurrent request.
             self.catch_up().await?;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::verify::plan::VerificationReport;
+use crate::capacity::Level;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
 use crate::records::backup::ids::BackupId;
@@ -183,6 +184,15 @@ pub struct NodeResources {
     /// The names of the active alarms. They are strings because a newer image may define other alarms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
+}
+
+impl NodeResources {
+    /// The disk's usage, if it is measured.
+    pub fn disk(&self) -> Option<Level> {
+        let (size, free) = self.disk_size.zip(self.disk_free)?;
+        let used = size.saturating_sub(free);
+        Some(Level { used, size })
+    }
 }
 
 fn is_zero(count: &u64) -> bool {

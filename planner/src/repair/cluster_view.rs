@@ -411,7 +411,7 @@ pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
 impl Peer {
     /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
     /// toward the desired replica count and receive new replicas.
-    pub(crate) fn is_eligible(&self) -> bool {
+    pub fn is_eligible(&self) -> bool {
         self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
     }
 

@@ -56,7 +56,7 @@ mod hung_task;
 mod placement;
 mod plan_builder;
 mod progress;
-mod room;
+pub(crate) mod room;
 mod shard_health;
 mod size_balance;
 mod steps;

@@ -93,7 +93,7 @@ impl Reserve {
     }
 
     /// The bytes that must stay free after `added` bytes have arrived.
-    fn of(self, capacity: u64, added: u64) -> u64 {
+    pub(crate) fn of(self, capacity: u64, added: u64) -> u64 {
         let margin = (capacity / 100).min(LARGEST_MARGIN);
         let step = (capacity / 20).min(LARGEST_RESERVE_STEP);
         match self {
@@ -128,14 +128,10 @@ pub(crate) struct Room {
 impl Room {
     pub(crate) fn of(id: PeerId, peer: &Peer) -> Self {
         let reported = &peer.details.resources;
-        let disk = reported.disk_size.zip(reported.disk_free);
         let memory = reported.memory_limit.zip(reported.memory_used);
         Self {
             peer: id,
-            disk: disk.map(|(size, free)| Level {
-                used: size.saturating_sub(free),
-                size,
-            }),
+            disk: reported.disk(),
             memory: memory.map(|(size, used)| Level { used, size }),
             expected: Size::default(),
         }

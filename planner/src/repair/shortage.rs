@@ -53,16 +53,25 @@ pub struct Shortage {
     pub missing: u64,
 }
 
-impl fmt::Display for Shortage {
+/// A size in a message, rounded up.
+pub(crate) struct Bytes(pub u64);
+
+impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (blocked, resource, shard) = (self.blocked, self.resource, &self.shard);
-        let (shift, unit) = match self.missing {
+        let (shift, unit) = match self.0 {
             bytes if bytes >= 10 << 30 => (30, "GiB"),
             bytes if bytes >= 10 << 20 => (20, "MiB"),
             _ => (10, "KiB"),
         };
-        let missing = self.missing.div_ceil(1 << shift);
-        write!(f, "{missing} {unit} of {resource} is missing to {blocked}")?;
+        write!(f, "{} {unit}", self.0.div_ceil(1 << shift))
+    }
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (blocked, resource, shard) = (self.blocked, self.resource, &self.shard);
+        let missing = Bytes(self.missing);
+        write!(f, "{missing} of {resource} is missing to {blocked}")?;
         match self.replicas {
             0 | 1 => write!(f, " a replica of shard {shard}"),
             count => write!(f, " {count} replicas, including one of shard {shard}"),

@@ -1,9 +1,9 @@
 //! Tests aliases and alarms when some collections must be restored from an older backup.
 
 use planner::backup::restore::everything::{chosen, done, empty};
-use planner::backup::restore::fallback::{aliases, shortfalls};
+use planner::backup::restore::fallback::{aliases, lost_writes, shortfalls};
 use planner::records::RestoreProgress;
-use planner::records::backup::BackupManifest;
+use planner::records::backup::{BackupManifest, BackupOrigin};
 
 use crate::sample::{SLOT, backup_id, generation, manifest, name, seen};
 
@@ -87,4 +87,21 @@ fn a_skipped_complete_backup_is_reported_unless_an_operator_chose_the_backup() {
         2
     );
     assert!(shortfalls(&backups, &record, true).is_empty());
+}
+
+#[test]
+fn only_the_final_backup_of_the_previous_generation_has_every_write() {
+    let mut chosen = manifest();
+    let earliest = crate::sample::at("2026-02-28T09:00:07Z");
+    chosen.collections[0].files.last_mut().unwrap().started = earliest;
+    let own = chosen.source.generation.clone();
+    let missing = Some(format!("writes since {earliest} are missing"));
+    assert_eq!(lost_writes(&chosen, Some(&own)), missing);
+    chosen.origin = BackupOrigin::Stop;
+    assert_eq!(lost_writes(&chosen, Some(&own)), None);
+    assert_eq!(
+        lost_writes(&chosen, Some(&generation(own.number + 1))),
+        missing
+    );
+    assert_eq!(lost_writes(&chosen, None), missing);
 }

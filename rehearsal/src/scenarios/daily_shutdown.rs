@@ -149,8 +149,19 @@ async fn days(world: &World) -> Result<(), Failure> {
             backup.id
         ));
         points.more(world, 30).await?;
+        if let Some(alarm) = loss_alarm(world) {
+            return Err(Failure::new("a final backup loses no write", alarm));
+        }
     }
     end_without_stale_reads(world, points).await
+}
+
+/// The alarm that says from when writes are missing, if it is raised.
+fn loss_alarm(world: &World) -> Option<String> {
+    let sample = world.observer.latest();
+    let statuses = sample.running().filter_map(|view| view.status.as_ref());
+    let mut alarms = statuses.flat_map(|status| &status.alarms);
+    alarms.find(|text| text.contains("writes since")).cloned()
 }
 
 async fn killed(world: &World) -> Result<(), Failure> {
@@ -180,6 +191,15 @@ async fn killed(world: &World) -> Result<(), Failure> {
     }
     points.resume();
     points.more(world, 30).await?;
+    let alarm = || loss_alarm(world);
+    let text = world
+        .aim("an alarm about the loss", timing::REST, alarm)
+        .await?;
+    // The next start is from a final backup, but no operator has acknowledged the loss.
+    stop(world, &points).await?;
+    start(world, CLEAN_RESTORE_TIMEOUT).await?;
+    let same = || loss_alarm(world).filter(|again| *again == text);
+    world.aim("the same alarm", timing::REST, same).await?;
     end_without_stale_reads(world, points).await
 }
 

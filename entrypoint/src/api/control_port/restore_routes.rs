@@ -81,7 +81,7 @@ struct StartedRestore {
     (status = 200, description = "The result of a dry run", body = StartedRestore),
     (status = 202, description = "The request is recorded", body = StartedRestore),
     (status = 404, description = "The backup or collection does not exist"),
-    (status = 409, description = "The request conflicts with the cluster's state, or would lose more than expected"),
+    (status = 409, description = "The request conflicts with the cluster's state, does not fit, or would lose more than expected"),
     (status = 503, description = "The store or the cluster metadata is unavailable"),
 ))]
 pub(super) async fn start(
@@ -104,7 +104,11 @@ pub(super) async fn start(
     };
     let here = {
         let status = &shared.shared_status.borrow().status;
+        let peers = status.seen.peers.iter().flat_map(|peers| peers.values());
+        let others = peers.filter(|peer| peer.is_eligible());
+        let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         LocalView {
+            disks: tasks.map(|task| task.resources.disk()).collect(),
             store: status.store_id.clone(),
             oldest_qdrant: status.oldest_qdrant.clone(),
             outdated_member: status.outdated_member.clone(),

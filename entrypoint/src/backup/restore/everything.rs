@@ -112,7 +112,9 @@ impl Restore<'_, RestoreProgress> {
     /// Asks for an operator's decision once an error has stalled the restore for [`STALL_TIMEOUT`].
     fn escalated(&self, error: StepError) -> StepError {
         match error {
-            StepError::Transient(why) | StepError::Refused(why) if self.stalled > STALL_TIMEOUT => {
+            StepError::Transient(why) | StepError::Refused(why) | StepError::NoRoom(why)
+                if self.stalled > STALL_TIMEOUT =>
+            {
                 StepError::NeedsDecision(why)
             }
             other => other,
@@ -475,8 +477,8 @@ impl Restore<'_, RestoreProgress> {
             .find(|manifest| Some(manifest.backup) == backup);
         if let Some(manifest) = chosen.filter(|_| record.accepted.is_none()) {
             restore_quotas(context, manifest).await?;
+            self.report_losses(manifest).await?;
         }
-        self.report_shortfalls().await?;
         // Check the collections again, because the steps above take time. Once the restore is marked as finished, a
         // collection that a stale controller has deleted would never be restored.
         let uuids = context.uuids().await?;

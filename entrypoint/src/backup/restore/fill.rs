@@ -16,7 +16,7 @@ use super::collection::CollectionRestore;
 use super::context::RestoreContext;
 use super::lapse::{GRACE_PERIOD, retry_briefly};
 use super::loader::{self, LoadOrder, LoadRequest};
-use super::outcome::{StepError, StepResult};
+use super::outcome::{StepError, StepResult, is_out_of_room};
 use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
 
 /// How many times Qdrant may fail to load a replica before the backup file is checked for corruption.
@@ -154,8 +154,14 @@ impl CollectionRestore<'_> {
             states = join_all(loads) => states,
         };
         for ((file, peer), state) in pending.iter().zip(states) {
+            let (shard, name) = (file.shard, self.source.name);
+            let explain =
+                |why| format!("cannot load shard {shard} of {name} on peer {peer}: {why}");
             let why = match state {
                 Ok(LoadState::Loaded) => continue,
+                Ok(LoadState::Failed(why)) if is_out_of_room(&why) => {
+                    return Err(StepError::NoRoom(explain(why)));
+                }
                 Ok(LoadState::Failed(why)) => {
                     // Qdrant returns the same error for a corrupt file and for a failed download.
                     context
@@ -167,10 +173,7 @@ impl CollectionRestore<'_> {
                 Ok(LoadState::Running) => "the shard is still being loaded".to_owned(),
                 Err(failed) => failed.into_message(),
             };
-            let (shard, name) = (file.shard, self.source.name);
-            return Err(StepError::Transient(format!(
-                "cannot load shard {shard} of {name} on peer {peer}: {why}"
-            )));
+            return Err(StepError::Transient(explain(why)));
         }
         Ok(())
     }
@@ -228,7 +231,7 @@ impl CollectionRestore<'_> {
             };
             tries += 1;
             match state {
-                LoadState::Failed(why) if tries < TRIES => {
+                LoadState::Failed(why) if tries < TRIES && !is_out_of_room(&why) => {
                     tracing::debug!(
                         "Retrying shard {} of {}: {why}",
                         file.shard,

@@ -125,10 +125,14 @@ impl Restore<'_, RestoreJob> {
             }
         }
         let outcome = self.restore_batch(&sources, &existing).await;
-        self.record_outcome(outcome, |job, backup, _, why| {
+        let recorded = self.record_outcome(outcome, |job, backup, _, why| {
             job.after_bad_backup(backup, why)
-        })
-        .await
+        });
+        match recorded.await {
+            // Another attempt would take the room that the other collections need for their writes.
+            Err(StepError::NoRoom(why)) => self.abort(why).await,
+            other => other,
+        }
     }
 
     /// Deletes the collection if it exists and this job created it.

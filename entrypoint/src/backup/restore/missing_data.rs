@@ -1,15 +1,14 @@
 //! Detects missing backup data before any collection is created: a replicated store can receive a manifest before its
-//! data. Also reports the collections that disaster recovery could not restore, and pins their backups.
+//! data. Also reports what disaster recovery could not restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Context;
 use planner::backup::restore::decision::DecidedRestore;
 use planner::backup::restore::{everything, fallback};
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry, FORMAT, Pin};
+use planner::records::backup::{BackupManifest, CollectionEntry};
 
 use super::driver::Restore;
 use super::lapse::GRACE_PERIOD;
@@ -81,12 +80,39 @@ impl Restore<'_, RestoreProgress> {
         Ok(())
     }
 
-    /// Pins the backups that hold unrestored data. The scheduler raises an alarm for as long as such a pin exists.
-    pub(super) async fn report_shortfalls(&self) -> StepResult<()> {
+    /// Pins the backups that hold unrestored data, and `chosen` if later writes are lost. The scheduler raises an alarm
+    /// for as long as such a pin exists.
+    pub(super) async fn report_losses(&self, chosen: &BackupManifest) -> StepResult<()> {
+        let mut losses = self.shortfalls(chosen.backup).await?;
+        for (backup, all) in &mut losses {
+            tracing::error!(
+                event = events::RESTORE_SKIPPED,
+                "Backup {backup} was not fully restored: {}",
+                all.join("; ")
+            );
+            if all.len() > MAX_LISTED {
+                let more = all.split_off(MAX_LISTED).len();
+                all.push(format!(
+                    "and {more} more, listed in the log event {}",
+                    events::RESTORE_SKIPPED
+                ));
+            }
+        }
+        let formed = metadata::CLUSTER_IDENTITY.read(&self.context.client).await;
+        let formed = formed.map_err(|error| transient(&error))?;
+        let previous = formed.and_then(|formed| formed.previous);
+        if let Some(writes) = fallback::lost_writes(chosen, previous.as_ref()) {
+            losses.entry(chosen.backup).or_default().insert(0, writes);
+        }
+        for (backup, all) in losses {
+            left_out::pin(&self.context.backup_store, backup, all.join("; ")).await?;
+        }
+        Ok(())
+    }
+
+    /// The collections that were left out or came from an older backup, by the backup that holds their data.
+    async fn shortfalls(&self, chosen: BackupId) -> StepResult<BTreeMap<BackupId, Vec<String>>> {
         let (context, record) = (self.context, &self.record);
-        let (Some(chosen), None) = (record.backup, &record.accepted) else {
-            return Ok(());
-        };
         let decision = metadata::RESTORE_DECISION
             .read(&context.client)
             .await
@@ -116,34 +142,10 @@ impl Restore<'_, RestoreProgress> {
             return Err(StepError::Transient(why));
         }
         if fallback::shortfalls(catalog.seen(), record, decided).is_empty() {
-            return Ok(());
+            return Ok(BTreeMap::new());
         }
         // An older backup may hold the collections that were left out.
         catalog.read_new(reader, all).await;
-        for (backup, mut all) in fallback::shortfalls(catalog.seen(), record, decided) {
-            tracing::error!(
-                event = events::RESTORE_SKIPPED,
-                "Backup {backup} was not fully restored: {}",
-                all.join("; ")
-            );
-            if all.len() > MAX_LISTED {
-                let more = all.split_off(MAX_LISTED).len();
-                all.push(format!(
-                    "and {more} more, listed in the log event {}",
-                    events::RESTORE_SKIPPED
-                ));
-            }
-            let pin = Pin {
-                format: FORMAT,
-                backup,
-                at: crate::backup::now().context("system time is out of range")?,
-                by: left_out::PINNED_BY.to_owned(),
-                why: all.join("; "),
-            };
-            // If the backup is already pinned, the existing pin is sufficient.
-            let pinned = context.backup_store.create(&pin).await;
-            pinned.map(drop).map_err(|error| transient(&error))?;
-        }
-        Ok(())
+        Ok(fallback::shortfalls(catalog.seen(), record, decided))
     }
 }

@@ -17,6 +17,8 @@ pub(super) enum StepError {
     Superseded(String),
     /// Qdrant rejects the collection's configuration from the backup.
     Refused(String),
+    /// A task has no room for the data. A manual restore is rolled back; disaster recovery retries the step.
+    NoRoom(String),
     /// This task read the backup's data and found it corrupt. This counts toward the backup's retry limit.
     Corrupt(BackupId, String),
 }
@@ -30,6 +32,7 @@ impl StepError {
             | Self::NeedsDecision(why)
             | Self::Superseded(why)
             | Self::Refused(why)
+            | Self::NoRoom(why)
             | Self::Corrupt(_, why) => why,
         }
     }
@@ -60,14 +63,28 @@ pub(super) fn transient(error: &(dyn std::error::Error + 'static)) -> StepError 
 
 /// An error from Qdrant does not mean that the backup is corrupt: an older backup would fail in the same way.
 pub(super) fn qdrant_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
-    StepError::Transient(format!("{name}: {}", chain(error)))
+    let why = format!("{name}: {}", chain(error));
+    match is_out_of_room(&why) {
+        true => StepError::NoRoom(why),
+        false => StepError::Transient(why),
+    }
+}
+
+/// Whether Qdrant's error is one of the patches `disk-reserve` and `request-limits` about room, or ENOSPC.
+pub(super) fn is_out_of_room(error: &str) -> bool {
+    let signs = [
+        "not enough disk space",
+        "not enough memory mappings",
+        "No space left on device",
+    ];
+    signs.iter().any(|sign| error.contains(sign))
 }
 
 /// Like [`qdrant_error`], for a request that creates a collection. A 400 or 422 means that Qdrant rejects the
-/// configuration.
+/// configuration, unless it lacks the room.
 pub(super) fn creation_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
-    match error.code() {
-        Some(400 | 422) => StepError::Refused(qdrant_error(name, error).into_message()),
-        _ => qdrant_error(name, error),
+    match (qdrant_error(name, error), error.code()) {
+        (StepError::Transient(why), Some(400 | 422)) => StepError::Refused(why),
+        (other, _) => other,
     }
 }

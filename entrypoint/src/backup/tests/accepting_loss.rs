@@ -209,6 +209,7 @@ impl Recovery {
             store: Some("store".into()),
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,
+            disks: Vec::new(),
         };
         self.requests.take(ask, here, None).await
     }

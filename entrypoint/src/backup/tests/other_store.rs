@@ -87,6 +87,7 @@ impl Staging {
             store: Some("store".into()),
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,
+            disks: Vec::new(),
         };
         let taken = self.restoring.take(ask, here, None).await;
         taken.map(|taken| match taken {

@@ -1,14 +1,15 @@
-//! Handles disaster recovery that cannot take every collection from the newest backup: resolves the aliases, and
-//! reports the affected collections to the operator.
+//! Handles disaster recovery that cannot bring everything back: resolves the aliases of collections that come from
+//! several backups, and reports the lost collections and writes to the operator.
 
 use std::collections::BTreeMap;
 
 use super::everything::{restored, source};
 use crate::backup::catalog::{KnownBackup, newest_of_all};
+use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
-use crate::records::backup::BackupManifest;
 use crate::records::backup::ids::BackupId;
+use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
 
 /// The aliases of the restored cluster. `manifests` are those of the source backups.
 ///
@@ -90,6 +91,21 @@ pub fn shortfalls(
         found.entry(kept).or_default().push(why);
     }
     found
+}
+
+/// Says from when writes are missing after a restore of `chosen`. None are if it is the final backup of the `previous`
+/// generation: a later generation may have served without making a backup.
+pub fn lost_writes(chosen: &BackupManifest, previous: Option<&GenerationId>) -> Option<String> {
+    let is_final = chosen.origin == BackupOrigin::Stop && chosen.scope == BackupScope::All;
+    if is_final && previous == Some(&chosen.source.generation) {
+        return None;
+    }
+    let files = chosen.collections.iter().flat_map(|entry| &entry.files);
+    let since = files.map(|file| file.started).min();
+    Some(format!(
+        "writes since {} are missing",
+        since.unwrap_or(chosen.started)
+    ))
 }
 
 fn span(seconds: u64) -> String {

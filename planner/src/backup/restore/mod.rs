@@ -9,4 +9,5 @@ pub mod job;
 pub mod other_store;
 pub mod replicas;
 pub mod request;
+pub mod room;
 pub mod shard_keys;

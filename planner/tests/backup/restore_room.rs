@@ -1,0 +1,68 @@
+//! Tests when a manual restore is refused for lack of disk space.
+
+use planner::backup::restore::request::{ExistingCollections, RestoreRequest, job_collections};
+use planner::backup::restore::room::check_room;
+use planner::capacity::Level;
+use planner::ids::Token;
+use planner::records::backup::FileEntry;
+use planner::records::{FORMAT, RestoreJob, RestoreJobState};
+
+use crate::sample;
+
+const MIB: u64 = 1 << 20;
+
+/// Restores shards of these sizes onto disks of 1,000 MiB with this much free, and returns the refusal.
+fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String> {
+    let mut manifest = sample::manifest();
+    let entry = &mut manifest.collections[0];
+    let file = |size: &u64| FileEntry {
+        bytes: size * MIB,
+        ..entry.files[0].clone()
+    };
+    entry.files = shards.iter().map(file).collect();
+    entry.description.as_mut().unwrap().copies = replicas;
+    let request = RestoreRequest {
+        collection: Some(entry.name.clone()),
+        ..RestoreRequest::default()
+    };
+    let job = RestoreJob {
+        format: FORMAT,
+        token: Token("job".to_owned()),
+        by: "on call".to_owned(),
+        at: manifest.ended,
+        backup: manifest.backup,
+        source: None,
+        pieces: job_collections(&request, &manifest, &ExistingCollections::default()).unwrap(),
+        tries: 0,
+        state: RestoreJobState::Running,
+    };
+    let disk = |free| Level {
+        used: (1000 - free) * MIB,
+        size: 1000 * MIB,
+    };
+    let disks: Vec<_> = free.iter().map(|free| free.map(disk)).collect();
+    let refused = check_room(&job, &manifest, &disks).err()?;
+    Some(refused.why().to_owned())
+}
+
+#[test]
+fn a_restore_must_leave_the_reserve_on_every_task_that_gets_a_replica() {
+    assert_eq!(refusal(&[190], 3, &[Some(240); 3]), None);
+    let why = refusal(&[190], 3, &[Some(900), Some(174), Some(900)]).unwrap();
+    assert!(
+        why.contains("gets 190 MiB") && why.contains("is 66 MiB of disk space short"),
+        "{why}"
+    );
+}
+
+#[test]
+fn shards_add_up_on_a_task_unless_there_are_enough_tasks() {
+    assert!(refusal(&[100, 100], 3, &[Some(200); 3]).is_some());
+    assert_eq!(refusal(&[100, 100], 3, &[Some(200); 6]), None);
+}
+
+#[test]
+fn a_task_that_needs_no_replica_or_is_unmeasured_blocks_nothing() {
+    assert_eq!(refusal(&[100], 2, &[Some(0), Some(200), None]), None);
+    assert_eq!(refusal(&[100], 3, &[Some(200)]), None);
+}
