@@ -38,8 +38,8 @@ policies() {
 # Runs in parallel, because it takes as long as all the other checks together.
 policies &
 bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.txt cannot be installed"
-"$bin/ruff" check --no-cache --quiet deploy ci/acceptance
-"$bin/ruff" format --no-cache --quiet --check deploy ci/acceptance
+"$bin/ruff" check --no-cache --quiet deploy ci/acceptance ci/extremes
+"$bin/ruff" format --no-cache --quiet --check deploy ci/acceptance ci/extremes
 # W1030 flags the empty default of FileSystemId, but the conditions ensure that it is never used.
 "$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster*.yaml deploy/single.yaml
 PYTHONPATH=deploy "$bin/pytest" --quiet -p no:cacheprovider deploy/tests
