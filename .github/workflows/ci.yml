@@ -136,6 +136,6 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: shellcheck --severity warning .ci/run ci/image.sh ci/acceptance.sh ci/notices.sh ci/test_image.sh
+      - run: shellcheck --severity warning .ci/run ci/image.sh ci/acceptance.sh ci/extremes.sh ci/notices.sh ci/test_image.sh
       - run: go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: pipx run --spec zizmor==1.33.1 zizmor --offline .github/workflows
