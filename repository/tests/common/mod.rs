@@ -31,7 +31,8 @@ fn files(below: &Path) -> Result<Vec<(Id, u64)>, Fault> {
         if entry.file_type()?.is_dir() {
             found.extend(files(&entry.path())?);
         } else if let Ok(id) = entry.file_name().to_string_lossy().parse() {
-            found.push((id, entry.metadata()?.len()));
+            // Another writer may have removed the file since it was listed.
+            found.extend(if_exists(entry.metadata())?.map(|file| (id, file.len())));
         }
     }
     Ok(found)
