@@ -28,7 +28,7 @@ pub struct ReplicaPage<Point = WholePoint> {
     pub bytes: usize,
 }
 
-/// A point whose dense vectors are plain numbers, which take a tenth of the time and the memory of JSON values.
+/// A point whose dense vectors are plain numbers, which are cheaper to read than JSON values.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SplitPoint {
     /// The point without the vectors in `dense`.

@@ -58,8 +58,7 @@ pub(crate) struct PageDigest {
 
 /// Reads and hashes one page. `client` connects to the internal port of the local Qdrant.
 ///
-/// Decoding and hashing run on a thread that yields to searches, and that does
-/// not hold up the reconcile loop.
+/// Decoding and hashing run on a thread that yields to searches, and that does not hold up the reconcile loop.
 ///
 /// # Errors
 /// The request to Qdrant failed, or no thread can be started.
