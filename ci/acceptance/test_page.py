@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Locator, Page, ViewportSize, expect, sync_playwright
 
 from cluster import READ_ONLY_KEY, Cluster, points
-from containers import KEY, TIMEOUT_SECONDS
+from containers import KEY, TIMEOUT_SECONDS, docker, until
 
 SCREENSHOTS = Path(os.environ["SCREENSHOTS"])
 DESKTOP = ViewportSize(width=1280, height=900)
@@ -106,6 +106,32 @@ def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str,
     _button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert cluster.read("notes") == points(100)
+
+
+def test_a_collection_that_crashes_every_task_is_set_aside(cluster: Cluster, page: Page) -> None:
+    if "crash-causes" not in docker("exec", cluster.tasks[0], "qdrant", "--version"):
+        pytest.skip("only a patched Qdrant records what it crashes on")
+    cluster.write("notes", 100)
+    cluster.write("tags", 7)
+    corrupt = "truncate --size=0 storage/collections/tags/*/segments/*/segment.json"
+    for task in cluster.tasks:
+        # PID 1 does not get these signals, so they reach only Qdrant.
+        docker("exec", task, "sh", "-c", f"kill -STOP -1; {corrupt}; kill -KILL -1")
+    until("no task is ready", cluster.balancer.has_no_healthy_target)
+    _sign_in(page, cluster, KEY)
+    rescue = page.get_by_role("region", name="Rescue")
+    expect(rescue.get_by_text('keeps failing while loading the data of collection "tags"')).to_have_count(3)
+    _screenshots(page, "rescue")
+    _button(rescue, "Set tags aside").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("tags")
+    _screenshots(page, "rescue-dry-run")
+
+    _button(dialog, "Apply").click()
+    cluster.wait_until_ready()
+    assert cluster.read("notes") == points(100)
+    expect(_button(rescue, "Load tags again")).to_be_visible()
 
 
 @pytest.mark.usefixtures("waiting_recovery")

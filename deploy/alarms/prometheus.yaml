@@ -155,7 +155,7 @@ groups:
         annotations:
           summary: "Possible split brain: nodes disagree with each other or with the store about the cluster generation."
           description: "The task takes no action and leaves all data untouched."
-          action: "Determine which cluster is the correct one, and stop the other."
+          action: "Run `entrypoint rescue list`, and stop the wrong cluster's tasks."
           runbook: docs/runbook.md#clusters_contradict
       - alert: QdrantNodeUnreadable
         expr: "max by (name) (entrypoint_alarm{name=\"node_unreadable\"}) == 1"
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: "Qdrant cannot start or serve with the data on this disk."
           description: "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere."
-          action: "Check Qdrant's log. If all tasks raise this alarm, roll back the image or add memory."
+          action: "If several tasks raise this alarm, do not replace them. Run `entrypoint rescue list`."
           runbook: docs/runbook.md#data_cannot_run
       - alert: QdrantFoundingFails
         expr: "max by (name) (entrypoint_alarm{name=\"founding_fails\"}) == 1"
@@ -221,7 +221,7 @@ groups:
         annotations:
           summary: "The cluster is lost, and this task holds quarantined data."
           description: "No new cluster is formed, because the quarantined data may be all that is left."
-          action: "Copy `.entrypoint/aside/` off the task's disk, or stop the task."
+          action: "Run `entrypoint rescue download TASK`, then stop the task."
           runbook: docs/runbook.md#quarantine_blocks
       - alert: QdrantDiskUnreadable
         expr: "max by (name) (entrypoint_alarm{name=\"disk_unreadable\"}) == 1"

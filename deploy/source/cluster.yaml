@@ -794,7 +794,7 @@ Resources:
     Properties:
       ListenerArn: !Ref Listener
       Priority: 3
-      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/access, /v1/openapi.json, /v1/events, /v1/changes]}}]
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/access, /v1/openapi.json, /v1/events, /v1/changes, /v1/rescue*]}}]
       Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
 
   BackupRule:

@@ -9,7 +9,9 @@ from conftest import DEPLOY
 from build import Value, read
 
 pytestmark = pytest.mark.parametrize("template", ["cluster.yaml", "cluster-full.yaml"])
-BETWEEN_TASKS = ["/v1/hello", "/v1/digests", "/v1/replica-loads", "/v1/replica-sizes"]
+BETWEEN_TASKS = [
+    f"/v1/{route}" for route in ("hello", "digests", "replica-loads", "replica-sizes", "remedies", "quarantined-data")
+]
 BACKUP_FILES = [f"/v1/{route}/20261227T051939Z/c000/s0-1.shard" for route in ("backups", "sets", "restores")]
 QDRANT = ["/", "/metrics", "/readyz", "/dashboard", "/collections/status", "/cluster"]
 
@@ -34,6 +36,7 @@ def _is_forwarded(template: str, path: str) -> bool:
 def test_only_the_page_and_the_management_api_reach_the_control_port(template: str) -> None:
     assert _is_forwarded(template, "/status")
     assert _is_forwarded(template, "/v1/catalog/20261227T051939Z/pin")
+    assert _is_forwarded(template, "/v1/rescue/7977f9")
     assert [path for path in BETWEEN_TASKS + BACKUP_FILES + QDRANT if _is_forwarded(template, path)] == []
 
 

@@ -41,6 +41,7 @@ events! {
         clients or they contained no collections.";
     FREED_LATE = "disk.freed_late": "An interrupted deletion of Qdrant's files was completed.";
     QUARANTINED = "disk.set_aside": "The data on this disk was quarantined.";
+    RESCUED = "disk.rescued": "This task has applied an operator's `entrypoint rescue` order.";
     RESERVE_RELEASED = "disk.reserve_released": "The disk is full, so the space that was held back for a restart is released.";
     READY = "ready": "This task is ready for traffic from the load balancer.";
     QDRANT_BUILD = "qdrant.build": "The Qdrant version and which of our patches it includes.";

@@ -51,6 +51,7 @@ const DISK_LOCK_TIMEOUT: Duration = Duration::from_secs(100);
 /// The minimum liveness timeout. An iteration can run into several timeouts and then sleep for a heartbeat, and only
 /// a permanently stuck loop should fail the health check.
 const LIVENESS_FLOOR: Duration = Duration::from_secs(60);
+const WAITING_RESCUE_ORDERS: usize = 4;
 
 /// Runs the program and returns its exit code. `args` excludes the program name.
 pub fn main(args: Vec<OsString>) -> u8 {
@@ -194,6 +195,8 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let suspension = ours.suspension().clone();
     let wakefulness = Wakefulness::watch(long_sleep(&config), move || suspension.woken())
         .context("cannot start the thread that detects process freezes")?;
+    let prober = observer.prober().clone();
+    let (rescue_orders, received_orders) = tokio::sync::mpsc::channel(WAITING_RESCUE_ORDERS);
     let (task, shared_status, canary) = Task::new(TaskParts {
         config: Arc::clone(&config),
         identity,
@@ -210,6 +213,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         backup_store,
         restore_sources: sources.clone(),
         saved_points: saved_points.clone(),
+        rescue_orders: received_orders,
     });
     let keys = [&config.qdrant.api_key, &config.qdrant.alt_api_key];
     let keys = keys.into_iter().flatten().cloned().collect();
@@ -233,6 +237,8 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
             jwt_rbac: config.qdrant.jwt_rbac,
             changes,
             saved_points,
+            rescue_orders,
+            prober,
             canary,
             qdrant: QdrantMetrics::new(qdrant_client.clone()),
             ports,

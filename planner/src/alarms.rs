@@ -118,7 +118,7 @@ alarms! {
     ClustersContradict = "clusters_contradict", Critical,
         "Possible split brain: nodes disagree with each other or with the store about the cluster generation.",
         "The task takes no action and leaves all data untouched.",
-        "Determine which cluster is the correct one, and stop the other.";
+        "Run `entrypoint rescue list`, and stop the wrong cluster's tasks.";
     NodeUnreadable = "node_unreadable", Critical,
         "A known address responds, but not with a valid node report.",
         "New tasks wait, because a live member may be at that address.",
@@ -130,7 +130,7 @@ alarms! {
     DataCannotRun = "data_cannot_run", Critical,
         "Qdrant cannot start or serve with the data on this disk.",
         "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere.",
-        "Check Qdrant's log. If all tasks raise this alarm, roll back the image or add memory.";
+        "If several tasks raise this alarm, do not replace them. Run `entrypoint rescue list`.";
     FoundingFails = "founding_fails", Critical,
         "This task failed to bootstrap a new cluster.",
         "Other tasks try next.",
@@ -142,7 +142,7 @@ alarms! {
     QuarantineBlocks = "quarantine_blocks", Critical,
         "The cluster is lost, and this task holds quarantined data.",
         "No new cluster is formed, because the quarantined data may be all that is left.",
-        "Copy `.entrypoint/aside/` off the task's disk, or stop the task.";
+        "Run `entrypoint rescue download TASK`, then stop the task.";
     DiskUnreadable = "disk_unreadable", Critical,
         "This task cannot read its own disk.",
         "The entrypoint takes no action on this task. Qdrant keeps running.",

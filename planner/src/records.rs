@@ -9,6 +9,7 @@ mod data_label;
 mod job;
 mod node_report;
 mod orders;
+mod rescue;
 mod restore;
 
 pub use clean_shutdown::*;
@@ -16,6 +17,7 @@ pub use data_label::*;
 pub use job::*;
 pub use node_report::*;
 pub use orders::*;
+pub use rescue::*;
 pub use restore::*;
 
 use std::collections::{BTreeMap, BTreeSet};

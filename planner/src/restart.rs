@@ -56,6 +56,11 @@ impl Restarts {
         }
     }
 
+    /// Ends a crash loop whose cause has been removed.
+    pub fn end_streak(&mut self) {
+        self.streak = 0;
+    }
+
     /// Whether the recent exits form a crash loop. Ignores how long the current process has been running.
     #[must_use]
     pub fn is_crash_loop(&self) -> bool {

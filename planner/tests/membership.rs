@@ -30,6 +30,8 @@ mod quarantine;
 mod quorum_recovery;
 #[path = "membership/removal.rs"]
 mod removal;
+#[path = "membership/rescue.rs"]
+mod rescue;
 #[path = "membership/restore.rs"]
 mod restore;
 #[path = "membership/scene.rs"]

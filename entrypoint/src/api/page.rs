@@ -39,6 +39,7 @@ macro_rules! script {
             include_str!("page/backup_actions.js"),
             include_str!("page/restore.js"),
             include_str!("page/recovery.js"),
+            include_str!("page/rescue.js"),
             include_str!("page/history.js"),
             include_str!("page/main.js"),
         )

@@ -80,6 +80,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SavedPointsCommand,
     },
+    /// Show why Qdrant cannot run on some tasks, and make it run again without replacing them.
+    Rescue {
+        #[command(subcommand)]
+        command: RescueCommand,
+    },
     /// Validate the configuration and print the effective values.
     CheckConfig {
         /// Print the reference of all variables as Markdown instead.
@@ -153,6 +158,52 @@ pub(crate) enum SavedPointsCommand {
         #[arg(long)]
         dry_run: bool,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RescueCommand {
+    /// List each task's generation, and the collection or Raft entry that its Qdrant fails on (read-only).
+    List,
+    /// Restart every failing Qdrant without its replicas of one collection. Their files are kept.
+    SetAside {
+        /// The collection's name, not an alias.
+        collection: String,
+        #[command(flatten)]
+        mode: RescueMode,
+    },
+    /// Undo `set-aside`. This restarts Qdrant on all of those tasks at once.
+    Load {
+        /// The collection that is set aside.
+        collection: String,
+        #[command(flatten)]
+        mode: RescueMode,
+    },
+    /// Discard the change in a Raft entry that Qdrant keeps failing on.
+    SkipEntry {
+        /// The entry's index, as shown by `rescue list`.
+        index: u64,
+        #[command(flatten)]
+        mode: RescueMode,
+    },
+    /// End a task's wait for a quorum recovery whose claim the store has lost.
+    Release {
+        /// The task ID, as shown by `rescue list`.
+        task: String,
+        #[command(flatten)]
+        mode: RescueMode,
+    },
+    /// Write a task's quarantined data to standard output, as a tar archive.
+    Download {
+        /// The task ID, as shown by `rescue list`.
+        task: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RescueMode {
+    /// Show what each task would do, without changing anything.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -12,6 +12,7 @@ mod plan;
 mod progress;
 mod query;
 mod remote;
+mod rescue;
 mod restore;
 mod restore_wait;
 mod saved_points;
@@ -68,6 +69,7 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
         Command::Backup { .. } => ("backup: ", FAILURE),
         Command::Restore(_) => ("restore: ", FAILURE),
         Command::SavedPoints { .. } => ("saved-points: ", FAILURE),
+        Command::Rescue { .. } => ("rescue: ", FAILURE),
         _ => ("", FAILURE),
     };
     dispatch(command, url.as_deref(), json)
@@ -187,6 +189,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::Backup { command } => code = dispatch_backup(&port()?, command, json).await?,
         Command::Restore(args) => restore::run(&port()?, args, json).await?,
         Command::SavedPoints { command } => saved_points::run(&port()?, command, json).await?,
+        Command::Rescue { command } => rescue::run(&port()?, command, json).await?,
         Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
         Command::CheckConfig { .. } if json => print_json(&check_as_json(&config()?)),
         Command::CheckConfig { .. } => out!("{}", render_check(&config()?)),

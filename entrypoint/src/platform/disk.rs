@@ -7,6 +7,7 @@
 
 mod lock;
 mod raft;
+pub(crate) mod rescue;
 pub(crate) mod reserve;
 
 use std::fs::{self, File};
@@ -308,13 +309,17 @@ impl Disk {
         if self.finish()? {
             return Ok(());
         }
+        self.begin_freeing(&self.unused_quarantine_name(name))
+    }
+
+    fn unused_quarantine_name(&self, name: &str) -> String {
         let mut unique = name.to_owned();
         let mut n = 1;
         while self.state_dir().join(QUARANTINE).join(&unique).exists() {
             n += 1;
             unique = format!("{name}.{n}");
         }
-        self.begin_freeing(&unique)
+        unique
     }
 
     fn begin_freeing(&self, target: &str) -> Result<(), DiskError> {

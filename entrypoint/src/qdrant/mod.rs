@@ -445,6 +445,12 @@ impl Qdrant {
         self.joins = Restarts::default();
     }
 
+    /// Lets Qdrant start at once and in its normal mode, because the cause of its exits has been removed.
+    pub(crate) fn end_backoff(&mut self) {
+        self.restarts.end_streak();
+        (self.backoff_until, self.recover_next) = (None, None);
+    }
+
     /// How often Qdrant was restarted after it had exited.
     pub(crate) fn restarts(&self) -> u64 {
         self.restarts.total()

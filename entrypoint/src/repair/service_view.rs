@@ -190,6 +190,7 @@ mod tests {
                 revision,
                 tasks,
                 full: false,
+                keeps_unready_tasks: false,
                 deployments: None,
             })
         };

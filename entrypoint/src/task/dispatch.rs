@@ -65,7 +65,9 @@ impl Task {
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         let local_peer = {
             let zone = self.identity.zone.as_deref();
-            let details = self.shared_status.borrow().report().details;
+            let mut details = self.shared_status.borrow().status.report().details;
+            // The report is that of the previous iteration, in which Qdrant may not have run yet.
+            details.health.unloaded = self.unloaded_replicas();
             crate::runtime::cluster::local_peer(
                 &self.settings.task,
                 zone,

@@ -6,12 +6,15 @@ mod dispatch;
 mod observe;
 mod planner_settings;
 mod publish;
+mod rescue;
 mod shutdown;
 mod start;
 
 pub(crate) use self::observe::Observer;
 pub(crate) use self::planner_settings::long_sleep;
+pub(crate) use self::rescue::RescueOrder;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,10 +24,11 @@ use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
 use planner::membership::health::{Fault, HealthMemory};
 use planner::membership::memory::{ElapsedTime, TaskMemory};
+use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
-use planner::records::{FORMAT, MemberRecord, NodeState};
+use planner::records::{FORMAT, MemberRecord, NodeState, RescueStatus};
 use planner::settings::Settings;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -77,6 +81,7 @@ pub(crate) struct TaskParts {
     /// The stores that a restore can read.
     pub restore_sources: crate::backup::RestoreSources,
     pub saved_points: crate::repair::saved_points::SavedPoints,
+    pub rescue_orders: mpsc::Receiver<RescueOrder>,
 }
 
 enum Iteration {
@@ -99,6 +104,10 @@ pub(crate) struct Task {
     pub(crate) settings: Settings,
     pub(crate) memory: TaskMemory,
     pub(crate) health: HealthMemory,
+    /// `None` until the disk has been searched for collections that are set aside.
+    pub(crate) rescue: Option<RescueStatus>,
+    pub(crate) set_aside: BTreeSet<ShardRef>,
+    pub(crate) rescue_orders: mpsc::Receiver<RescueOrder>,
     pub(crate) disk: Disk,
     pub(crate) store_records: StoreRecords,
     pub(crate) qdrant: Qdrant,
@@ -149,8 +158,9 @@ impl Task {
     /// no data would be lost. The task must exit by itself, because ECS ignores failed health checks during the health
     /// check grace period, which may be unlimited.
     pub(crate) async fn run(&mut self) {
+        let mut order = None;
         loop {
-            let pause = match self.round().await {
+            let pause = match self.round(order.take()).await {
                 Ok(Iteration::Replace) => return,
                 Ok(Iteration::Done { acted }) => self.pause(acted),
                 Err(error) => {
@@ -161,10 +171,11 @@ impl Task {
             // Wake up immediately if Qdrant exits.
             let child = self.qdrant.running();
             let round = self.config.reconcile_interval;
+            let leads = self.leads();
             let admission_requested = async {
                 // Admission requests wake the leader early, but at most once per `ENTRYPOINT_ROUND`.
                 tokio::time::sleep(round).await;
-                match self.leads() {
+                match leads {
                     true => self.waiting_tasks.next().await,
                     false => std::future::pending().await,
                 }
@@ -172,6 +183,7 @@ impl Task {
             tokio::select! {
                 _ = timeout(pause, Qdrant::ended(child)) => {}
                 () = admission_requested => {}
+                Some(received) = self.rescue_orders.recv() => order = Some(received),
             }
         }
     }
@@ -243,7 +255,7 @@ impl Task {
             && self.health.fault().is_none()
     }
 
-    async fn round(&mut self) -> Result<Iteration, DiskError> {
+    async fn round(&mut self, order: Option<RescueOrder>) -> Result<Iteration, DiskError> {
         self.shared_status
             .send_modify(|shared_status| shared_status.last_progress = Instant::now());
         if self.disk.finish()? {
@@ -267,6 +279,7 @@ impl Task {
             (false, true) => self.disk.unmark_served()?,
             _ => {}
         }
+        self.observe_failure(seen, decision)?;
         // Publish the decision before acting on it, or other tasks could assume during the action that this task has no
         // data.
         let record = decision_log::decision(seen, decision);
@@ -279,7 +292,12 @@ impl Task {
             return Ok(Iteration::Replace);
         }
         self.renew(seen, decision.renew_lease).await;
-        let acted = self.act(&decision.action, seen).await;
+        // The decision is outdated once a remedy has changed the disk.
+        let is_rescued = match order {
+            Some(order) => self.follow(order, seen).await,
+            None => false,
+        };
+        let acted = is_rescued || self.act(&decision.action, seen).await;
         Ok(Iteration::Done { acted })
     }
 

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use planner::ids::GenerationId;
 use planner::observation::{Disk as DiskView, Dns, Observation, Probe as Seen, Store};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders, NodeState, Stage};
+use planner::records::{ClusterIdentity, ControllerOrders, NodeReport, NodeState, Stage};
 use planner::settings::DNS_LIMIT;
 use qdrant_api::Client;
 use qdrant_api::wire::Tls;
@@ -208,6 +208,24 @@ impl Observer {
             }
             other => without_cluster_identity(other),
         }
+    }
+
+    /// The node reports of this service's tasks at the addresses that may be sent the API key.
+    pub(crate) fn confirmed_tasks(
+        &self,
+        seen: &Observation,
+        service: &str,
+    ) -> BTreeMap<IpAddr, NodeReport> {
+        let now = Instant::now();
+        let confirmed = seen
+            .peers
+            .iter()
+            .filter(|(at, _)| self.live.contains(**at, now));
+        let reports = confirmed.filter_map(|(at, probe)| match probe {
+            Seen::Task { report, .. } if report.service == service => Some((*at, *report.clone())),
+            _ => None,
+        });
+        reports.collect()
     }
 
     pub(crate) fn prober(&self) -> &Prober {

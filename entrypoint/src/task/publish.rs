@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use planner::alarms::{AlarmName, Raised, steady};
 use planner::decision::Decision;
 use planner::ids::PeerId;
-use planner::observation::{Child as ChildView, Dns, Observation};
+use planner::observation::{Child as ChildView, Dns, Observation, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
 use planner::release::oldest;
@@ -59,7 +59,10 @@ impl Task {
         let attention = status.verification.attention.iter();
         alarms.extend(attention.map(|text| Raised::new(AlarmName::BackupsNeedAttention, text)));
         if let Some(exit) = self.qdrant.crash_loop() {
-            let text = format!("Qdrant is in a crash loop: {exit}");
+            let text = match self.rescue.as_ref().and_then(|it| it.cause.as_ref()) {
+                Some(cause) => format!("Qdrant is in a crash loop while {cause}: {exit}"),
+                None => format!("Qdrant is in a crash loop: {exit}"),
+            };
             alarms.push(Raised::new(AlarmName::QdrantRestarts, text));
         }
         let interval = match self.config.backups {
@@ -110,8 +113,13 @@ impl Task {
         let health = NodeHealth {
             fault: self.health.fault().map(|fault| fault.to_string()),
             layout: self.qdrant.inspection().layout,
-            unloaded: self.qdrant.unloaded(),
+            unloaded: self.unloaded_replicas(),
         };
+        let on_ecs = self.identity.task_arn.is_some();
+        let refuses_traffic =
+            decision.ready.is_ok() && self.health.refuses_traffic(seen, on_ecs, wanted.as_ref());
+        let tasks = self.observer.confirmed_tasks(seen, &self.settings.service);
+        let formed = seen.store.known().and_then(Store::formed);
         let store_write = self.store_records.heartbeat_took();
         self.shared_status.send_modify(|shared_status| {
             shared_status.last_progress = Instant::now();
@@ -143,6 +151,9 @@ impl Task {
             let before = status.seen.raft.take();
             status.seen.raft = info.filter(|_| answers).map(|info| raft(info, before));
             status.details.health = health;
+            status.details.rescue = self.rescue.clone().unwrap_or_default();
+            status.seen.tasks = tasks.into();
+            status.seen.formed = formed.map(|formed| formed.generation.clone());
             status.details.restarts = restarts;
             status.details.commit = decision.commit;
             status.details.quorum_lost = decision.quorum_lost;
@@ -169,8 +180,10 @@ impl Task {
             }
             status.verified = self.memory.verified;
             if !ending {
-                status.ready = decision.ready.is_ok();
+                status.seen.refuses_traffic = refuses_traffic;
+                status.ready = decision.ready.is_ok() && !refuses_traffic;
                 status.ready_reason = match &decision.ready {
+                    Ok(()) if refuses_traffic => "Qdrant on this task cannot serve".to_owned(),
                     Ok(()) => "ready".to_owned(),
                     Err(why) => why.to_string(),
                 };

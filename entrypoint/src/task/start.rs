@@ -85,6 +85,7 @@ impl Task {
             backup_store,
             restore_sources,
             saved_points,
+            rescue_orders,
         } = parts;
         let settings = settings(&config, &identity);
         let status = Status {
@@ -204,6 +205,9 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
         );
         let task = Self {
             health: HealthMemory::new(config.dead_timeout),
+            rescue: None,
+            set_aside: Default::default(),
+            rescue_orders,
             config,
             identity,
             settings,

@@ -206,7 +206,7 @@ impl fmt::Display for Alarm {
                 f,
                 "Qdrant is stopped because task {task} claimed generation {number} and the outcome is unknown ({why}); \
                  restore access to the store and to that task; if the claim is no longer in any store, that generation \
-                 can never be formed"
+                 can never be formed, and `entrypoint rescue release` ends the wait"
             ),
             Self::SurvivorsWait { generation, why } => write!(
                 f,
@@ -217,11 +217,11 @@ impl fmt::Display for Alarm {
                 "the store was wiped while generation {generation} was running and now holds a conflicting record; delete the store's generations directory, and the members will recreate their records"
             ),
             Self::QuarantinedDataBlocks => f.write_str(
-                "no new cluster can be bootstrapped while this task holds quarantined data; save the data or stop the task",
+                "no new cluster can be bootstrapped while this task holds quarantined data; save it with `entrypoint rescue download`, then stop the task",
             ),
             Self::CannotRun(what) => write!(
                 f,
-                "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the controller confirms that each of its shards has an Active replica on a live peer; check Qdrant's log, and stop the task if you do not need its data"
+                "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the controller confirms that each of its shards has an Active replica on a live peer; if several tasks report this, do not stop them: `entrypoint rescue list` shows what they fail on"
             ),
             Self::Unhealthy(fault) => write!(
                 f,

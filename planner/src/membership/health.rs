@@ -12,7 +12,7 @@ use crate::membership::memory::{ElapsedTime, MustNotRun, TaskMemory};
 use crate::membership::quorum_recovery::survivors::reports_by_address;
 use crate::observation::{Child, Observation, Qdrant};
 use crate::observed::Observed;
-use crate::records::{Layout, NodeReport, NodeState, Stage};
+use crate::records::{Layout, NodeReport, NodeState, Stage, WantedService};
 use crate::settings::Settings;
 
 pub use crate::decision::Fault;
@@ -51,6 +51,8 @@ pub struct HealthMemory {
     /// How many of `restarts` happened because Qdrant had stopped applying Raft entries.
     stalled_restarts: u32,
     snapshot_requests: u8,
+    /// How long Qdrant has been stopped, unresponsive or faulty; `None` while it is serving.
+    down: Option<Duration>,
 }
 
 /// The health state that is reset whenever Qdrant restarts.
@@ -91,8 +93,48 @@ impl HealthMemory {
         self.process.fault
     }
 
+    /// Whether Qdrant responded in the last iteration, with a running consensus thread and without a fault.
+    pub fn is_serving(&self) -> bool {
+        self.down.is_none()
+    }
+
+    /// Whether Qdrant is out of service for more than a short restart.
+    pub fn cannot_serve(&self, seen: &Observation) -> bool {
+        (self.down).is_some_and(|down| down >= self.timeout || seen.crash_loop.is_some())
+    }
+
+    /// Whether a task that has been admitted fails its readiness check because its Qdrant cannot serve. On ECS it must
+    /// know that it is not stopped for that, because its disk may hold the last replica.
+    pub fn refuses_traffic(
+        &self,
+        seen: &Observation,
+        on_ecs: bool,
+        service: Option<&WantedService>,
+    ) -> bool {
+        let keeps_its_disk = !on_ecs || service.is_some_and(|it| it.keeps_unready_tasks);
+        keeps_its_disk && self.cannot_serve(seen)
+    }
+
     /// Wraps [`crate::decide`], and also takes the health of Qdrant into account.
     pub fn decide(
+        &mut self,
+        settings: &Settings,
+        memory: &mut TaskMemory,
+        passed: ElapsedTime,
+        seen: &Observation,
+        own: &Inspection,
+    ) -> Decision {
+        let decision = self.decide_with_faults(settings, memory, passed, seen, own);
+        let responds =
+            matches!(&seen.child, Child::Running(Observed::Known(it)) if !it.consensus_stopped);
+        self.down = match responds && self.fault().is_none() {
+            true => None,
+            false => Some(self.down.map_or(Duration::ZERO, |down| down + memory.step)),
+        };
+        decision
+    }
+
+    fn decide_with_faults(
         &mut self,
         settings: &Settings,
         memory: &mut TaskMemory,

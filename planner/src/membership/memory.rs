@@ -117,6 +117,12 @@ impl FailedClaim {
 }
 
 impl TaskMemory {
+    /// Lets a Qdrant that failed on its data start again, after an operator's remedy. A removed peer stays fenced.
+    pub fn allow_restart(&mut self) {
+        self.consensus_stops = 0;
+        (self.verdict).take_if(|verdict| matches!(verdict, MustNotRun::Stopped(_)));
+    }
+
     /// Whether other members have ever listed this peer: during this process, or earlier, if the disk shows that it
     /// was admitted to serve.
     pub(crate) fn was_listed(&self, seen: &Observation) -> bool {

@@ -18,6 +18,7 @@ pub(crate) mod own_removal;
 pub(crate) mod quarantine;
 pub(crate) mod quorum_recovery;
 pub(crate) mod readiness;
+pub mod rescue;
 mod silence;
 pub mod stale_records;
 pub(crate) mod suspension;

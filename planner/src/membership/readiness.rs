@@ -54,7 +54,7 @@ pub(crate) fn keep_ready(
     decision: &mut Decision,
 ) {
     // The task stays ready through restarts and fencing as long as its disk holds data. If the load balancer reported
-    // it as unhealthy, ECS would stop it and delete the disk.
+    // it as unhealthy, ECS could stop it and delete the disk. `HealthMemory::refuses_traffic` is the exception.
     memory.ready |= seen.disk.served && !memory.anew;
     if memory.ready {
         decision.ready = match restoring(seen, &decision.action) {

@@ -9,6 +9,7 @@ use crate::backup::verify::plan::VerificationReport;
 use crate::capacity::Level;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
+use crate::records::RescueStatus;
 use crate::records::backup::ids::BackupId;
 
 /// The desired state of the service, according to the ECS API.
@@ -22,6 +23,9 @@ pub struct WantedService {
     /// A running task must stop first.
     #[serde(default)]
     pub full: bool,
+    /// ECS stops no task for failed health checks: the grace period is unlimited, and there is no deployment or surplus.
+    #[serde(skip)]
+    pub keeps_unready_tasks: bool,
     /// The ids of the primary ECS deployment and of this task's deployment; `None` if the task role is not allowed to
     /// call `DescribeTasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,7 +98,7 @@ pub struct NodeDetails {
     /// The desired count, if the ECS API response did not identify the desired revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undecided: Option<u32>,
-    /// The load balancer may send traffic to the task.
+    /// The task has been admitted to serve. This stays set while only its Qdrant keeps it from serving.
     #[serde(default)]
     pub ready: bool,
     /// The state of the task's scale-in protection; `None` if protection is not in use.
@@ -132,6 +136,9 @@ pub struct NodeDetails {
     /// The result of the task's inspection of its own Qdrant. Older images do not report it.
     #[serde(default, skip_serializing_if = "NodeHealth::is_empty")]
     pub health: NodeHealth,
+    /// What an operator needs to know if Qdrant cannot run. Older images do not report it.
+    #[serde(default, skip_serializing_if = "RescueStatus::is_empty")]
+    pub rescue: RescueStatus,
 }
 
 /// The results of a task's health checks on its own Qdrant.

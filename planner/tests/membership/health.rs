@@ -8,7 +8,7 @@ use planner::membership::health::{Fault, HealthMemory, Inspection};
 use planner::membership::memory::ElapsedTime;
 use planner::observation::Child;
 use planner::observed::Observed;
-use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport};
+use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport, WantedService};
 
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
 use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
@@ -318,4 +318,41 @@ fn a_member_with_a_damaged_raft_state_does_not_count_as_a_voter() {
     node.scene.at(3, planner::observation::Probe::Unreachable);
     let last = (0..COMPLETE).map(|_| node.round()).last().unwrap();
     assert!(last.recovery.cannot_vote && last.quorum_lost);
+}
+
+#[test]
+fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
+    let mut node = Node::new();
+    let refuses = |node: &mut Node| {
+        node.round();
+        node.health.refuses_traffic(&node.scene.seen, false, None)
+    };
+    assert!(!refuses(&mut node));
+    let running = std::mem::replace(&mut node.scene.seen.child, Child::Running(unknown()));
+    assert_eq!(
+        [(); 5].map(|()| refuses(&mut node)),
+        [false, false, false, false, true]
+    );
+
+    let on_ecs = |keeps: Option<bool>| {
+        let service = keeps.map(|keeps_unready_tasks| WantedService {
+            revision: "qdrant:1".to_owned(),
+            tasks: 3,
+            full: false,
+            keeps_unready_tasks,
+            deployments: None,
+        });
+        node.health
+            .refuses_traffic(&node.scene.seen, true, service.as_ref())
+    };
+    assert_eq!(
+        [None, Some(false), Some(true)].map(on_ecs),
+        [false, false, true]
+    );
+
+    node.scene.seen.child = running;
+    assert!(!refuses(&mut node));
+    node.scene.seen.child = Child::Stopped;
+    node.scene.seen.crash_loop = Some("exit code 101".to_owned());
+    assert!(refuses(&mut node));
 }

@@ -378,6 +378,7 @@ fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
             revision: "app:2".to_owned(),
             tasks: 4,
             full: false,
+            keeps_unready_tasks: false,
             deployments: Some(deployments),
         });
     }

@@ -67,6 +67,8 @@ pub(crate) struct Description {
     pub desired: usize,
     /// The service's `minimumHealthyPercent` and `maximumPercent`.
     pub percent: Percent,
+    /// The service's `healthCheckGracePeriodSeconds`.
+    pub grace_seconds: u64,
     /// The service's deployments, with the primary deployment first.
     pub deployments: Vec<Deployment>,
 }
@@ -303,6 +305,7 @@ fn service(description: &Description) -> Value {
         "clusterArn": metadata::cluster_arn(),
         "status": description.status,
         "desiredCount": description.desired,
+        "healthCheckGracePeriodSeconds": description.grace_seconds,
         "runningCount": sum(|each| each.running),
         "pendingCount": sum(|each| each.pending),
         "launchType": "FARGATE",
@@ -333,6 +336,7 @@ mod tests {
             service: "qdrant".into(),
             status: "ACTIVE",
             desired: 6,
+            grace_seconds: 3600,
             percent: Percent {
                 minimum: 100,
                 maximum: 117,

@@ -204,11 +204,13 @@ impl Shared {
             (true, false) => "DRAINING",
             (true, true) => "INACTIVE",
         };
+        let grace_seconds = lock(&self.state).policy.grace.as_secs();
         Description {
             status,
             service: self.definition.service.clone(),
             desired: service.desired,
             percent: service.percent,
+            grace_seconds,
             deployments: deployments.into_iter().map(describe).collect(),
         }
     }

@@ -32,6 +32,7 @@ mod records_swept;
 mod recoveries;
 mod released;
 mod repairing;
+mod rescue;
 mod restore_beside;
 mod restore_interrupted;
 mod restore_many;
@@ -219,6 +220,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &qdrant_faults::BUSY_EVERYWHERE,
     &qdrant_faults::QDRANT_HANGS,
     &unhealthy::SCENARIO,
+    &rescue::SCENARIO,
     &user_operations::SCENARIO,
     &delete_under_writers::SCENARIO,
     &quorum_loss::ADDRESSES_CHANGE,

@@ -2,7 +2,6 @@
 //! operator: afterwards every replica has every point, and no task was replaced.
 
 use std::path::Path;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -171,18 +170,7 @@ async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
         }
         anyhow::Ok(())
     };
-    let deadline = Instant::now() + world.patience(timing::REPAIRED);
-    loop {
-        world.check()?;
-        match reads().await {
-            Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > deadline => {
-                return Err(Failure::new(
-                    "the task serves its replicas",
-                    format!("{error:#}"),
-                ));
-            }
-            Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
-        }
-    }
+    world
+        .eventually("the task serves its replicas", reads)
+        .await
 }

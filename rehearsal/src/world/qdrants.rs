@@ -118,6 +118,25 @@ impl World {
         Ok(())
     }
 
+    /// Repeats `attempt` until it succeeds, for as long as a repair may take.
+    pub(crate) async fn eventually<T>(
+        &self,
+        what: &'static str,
+        attempt: impl AsyncFn() -> Result<T>,
+    ) -> Result<T, Failure> {
+        let deadline = Instant::now() + self.patience(timing::REPAIRED);
+        loop {
+            self.check()?;
+            match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(error) if Instant::now() > deadline => {
+                    return Err(Failure::new(what, format!("{error:#}")));
+                }
+                Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
+            }
+        }
+    }
+
     /// Checks that every task still has the same peer id and generation.
     pub(crate) fn same_as(&self, before: &Who) -> Result<(), Failure> {
         let after = who(&self.observer.latest());

@@ -29,7 +29,7 @@ pub(super) async fn report(
     if let Some(address) = query.waits {
         shared.waiting_tasks.record(address);
     }
-    Json(shared.shared_status.borrow().report()).into_response()
+    Json(shared.shared_status.borrow().status.report()).into_response()
 }
 
 pub(super) async fn digests(

@@ -8,8 +8,8 @@ use utoipa::OpenApi;
 use super::guard::Policy;
 use super::limits::{BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, STORE_READS_PER_MINUTE};
 use super::{
-    access, catalog_routes, changes, overview_routes, pause_routes, restore_routes, routes,
-    saved_points_routes,
+    access, catalog_routes, changes, overview_routes, pause_routes, quarantine_routes,
+    rescue_routes, restore_routes, routes, saved_points_routes,
 };
 
 #[derive(OpenApi)]
@@ -32,6 +32,8 @@ use super::{
         pause_routes::end_pause,
         saved_points_routes::saved_points,
         saved_points_routes::put_points_back,
+        rescue_routes::rescue,
+        quarantine_routes::download_quarantined_data,
     )
 )]
 struct Api;

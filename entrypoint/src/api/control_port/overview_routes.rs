@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use qdrant_api::wire::Broken;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::mpsc;
 
 use super::{Caller, OwnerQuery, Shared};
 use crate::api::change_log::ChangeLog;
@@ -25,9 +26,11 @@ use crate::api::{overview, page};
 use crate::canary::Canary;
 use crate::config::Secret;
 use crate::log::recent_events;
+use crate::platform::discovery::Prober;
 use crate::platform::tls::Tls;
 use crate::repair::saved_points::SavedPoints;
 use crate::repair::shown_plan;
+use crate::task::RescueOrder;
 
 /// The timeout of a forwarded request that the leader serves from memory.
 pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,6 +48,10 @@ pub(crate) struct Monitoring {
     pub jwt_rbac: bool,
     pub changes: ChangeLog,
     pub saved_points: SavedPoints,
+    /// Hands remedies to the reconcile loop.
+    pub rescue_orders: mpsc::Sender<RescueOrder>,
+    /// Calls the other tasks.
+    pub prober: Prober,
     pub canary: Canary,
     /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantMetrics,

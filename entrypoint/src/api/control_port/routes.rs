@@ -9,7 +9,8 @@ use axum::routing::{self, MethodRouter};
 use super::guard::{self, Policy};
 use super::{
     Shared, access, catalog_routes, changes, health_routes, internal_routes, openapi,
-    overview_routes, pause_routes, restore_routes, saved_points_routes,
+    overview_routes, pause_routes, quarantine_routes, rescue_routes, restore_routes,
+    saved_points_routes,
 };
 use crate::api::grpc_health;
 use crate::backup::restore::loader;
@@ -65,11 +66,15 @@ pub(super) fn all() -> Vec<Route> {
         delete("/v1/restores", Manage, restore_routes::cancel),
         get("/v1/saved-points", ReadStore, saved_points_routes::saved_points),
         post("/v1/saved-points", Manage, saved_points_routes::put_points_back),
+        post("/v1/rescue", Manage, rescue_routes::rescue),
+        get("/v1/rescue/{task}", Manage, quarantine_routes::download_quarantined_data),
 
         get("/v1/hello", Internal, internal_routes::report),
         post(digest::ROUTE, Internal, internal_routes::digests),
         post(local_sizes::ROUTE, Internal, internal_routes::replica_sizes),
         post(loader::ROUTE, Internal, internal_routes::replica_loads),
+        post(rescue_routes::INTERNAL_ROUTE, Internal, rescue_routes::remedies),
+        post(quarantine_routes::INTERNAL_ROUTE, Internal, quarantine_routes::quarantined_data),
         get("/v1/backups/{*file}", Download, internal_routes::backup_file),
         get(serve_file::ROUTE, Download, internal_routes::backup_file),
         get(serve_other_store::ROUTE, Internal, internal_routes::other_store_file),

@@ -16,6 +16,7 @@ use crate::api::change_log::ChangeLog;
 use crate::api::grpc_health;
 use crate::backup::BackupStore;
 use crate::config::Config;
+use crate::platform::discovery;
 use crate::runtime::status::Status;
 use crate::store::DirectoryStore;
 use planner::observed::Observed;
@@ -59,6 +60,18 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
     Monitoring {
         read_only_key: Some(Secret::new("reader")),
         jwt_rbac: true,
+        rescue_orders: tokio::sync::mpsc::channel(1).0,
+        prober: discovery::Prober::new(
+            discovery::Ports {
+                control: 0,
+                http: 0,
+                p2p: 0,
+            },
+            None,
+            TIMEOUT,
+            None,
+        )
+        .unwrap(),
         // No directory can be created below a file, so this store always fails.
         changes: ChangeLog::new(Arc::new(DirectoryStore::new("/dev/null/store")), TIMEOUT),
         saved_points: crate::repair::saved_points::tests::open(

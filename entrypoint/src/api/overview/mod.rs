@@ -2,6 +2,7 @@
 //! leader. Unknown values are null, or carry the reason why they are unknown.
 
 mod cluster;
+mod disks;
 mod nodes;
 pub(crate) mod peers;
 
@@ -12,6 +13,7 @@ use jiff::Timestamp;
 use planner::alarms::{AlarmName, Severity};
 use serde_json::{Value, json};
 
+pub(crate) use self::disks::TaskDisk;
 use crate::log::recent_events;
 use crate::platform::discovery::host_of;
 use crate::runtime::status::Status;
@@ -43,6 +45,7 @@ pub(crate) fn of(status: &Status) -> Value {
         },
         "alarms": alarms(status),
         "nodes": nodes,
+        "disks": disks::all(status),
         "cluster": seen.map(|seen| cluster::of(seen, &index)),
         "plan": seen.map(|_| &status.controller.plan),
         "divergence": status.comparison.divergence,

@@ -33,6 +33,7 @@ function render() {
   for (const section of [
     drawTiles,
     drawAlarms,
+    drawRescue,
     drawZones,
     drawShards,
     drawRepair,

@@ -20,6 +20,7 @@ interface Overview {
   told_by: { task: string; controller: boolean; ready: boolean; reason: string };
   alarms: Alarm[];
   nodes: ClusterNode[];
+  disks?: TaskDisk[];
   cluster: {
     wanted_tasks: number | null;
     scale_out_limit?: string | null;
@@ -210,6 +211,23 @@ interface Plan {
   /** What the operator agrees to. The action runs only if a second dry run gives the same value. */
   subject?: unknown;
   run(owner: string): Promise<void> | void;
+}
+
+interface TaskDisk {
+  task: string;
+  is_current: boolean | null;
+  qdrant: string;
+  quarantined: boolean;
+  waits_for_claim: boolean;
+  failing: boolean;
+  cause: { collection: string | null; entry: { index: number; term: number; operation: string } | null } | null;
+  set_aside: string[];
+}
+
+interface RescueOutcome {
+  task: string;
+  accepted: boolean;
+  text: string;
 }
 
 interface Action {

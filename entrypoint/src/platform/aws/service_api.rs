@@ -28,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit for a response. A real service description, including its last 100 events, takes a few tens of
 /// kilobytes.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+/// Ten years, which no task lives.
+const UNLIMITED_GRACE_SECONDS: u64 = 10 * 365 * 86_400;
 const DESCRIBE_SERVICES: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
 const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
@@ -109,6 +111,7 @@ struct Service {
     service_name: String,
     status: String,
     desired_count: u32,
+    health_check_grace_period_seconds: Option<u64>,
     task_definition: Option<String>,
     deployment_configuration: Option<Bounds>,
     #[serde(default)]
@@ -403,6 +406,7 @@ fn read(
                 revision: revision(definition)?,
                 tasks: 0,
                 full: false,
+                keeps_unready_tasks: false,
                 deployments: None,
             });
         }
@@ -428,10 +432,23 @@ fn read(
         revision: revision(&primary.task_definition)?,
         tasks: service.desired_count,
         full: full(service, primary).unwrap_or(false),
+        keeps_unready_tasks: keeps_unready_tasks(service).unwrap_or(false),
         deployments: (primary.id.clone())
             .zip(own)
             .map(|(primary, own)| Deployments { primary, own }),
     })
+}
+
+/// ECS ignores failed health checks during the grace period, unless it runs more tasks than desired, as it does in a
+/// deployment. Returns `None` if the response lacks a value.
+/// <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_CreateService.html>
+fn keeps_unready_tasks(service: &Service) -> Option<bool> {
+    let [only] = service.deployments.as_slice() else {
+        return Some(false);
+    };
+    let tasks = only.running_count?.saturating_add(only.pending_count?);
+    let is_unlimited = service.health_check_grace_period_seconds? >= UNLIMITED_GRACE_SECONDS;
+    Some(is_unlimited && tasks <= service.desired_count)
 }
 
 /// Extracts `family:revision` from a task definition ARN.

@@ -365,3 +365,23 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
     // The response has no running and pending task counts.
     assert!(!read(200, SERVICE, "vectors", None).unwrap().full);
 }
+
+#[test]
+fn ecs_keeps_unready_tasks_only_with_an_unlimited_grace_period_and_no_surplus() {
+    let keeps = |grace: Option<i32>, pending: u32, statuses: &[&str]| {
+        let deployment = |status| {
+            json!({"status": status, "runningCount": 6, "pendingCount": pending,
+            "taskDefinition": "arn:aws:ecs:eu-central-1:1:task-definition/qdrant:17"})
+        };
+        let text = json!({"services": [{"serviceName": "vectors", "status": "ACTIVE", "desiredCount": 6,
+            "healthCheckGracePeriodSeconds": grace, "deployments": Vec::from_iter(statuses.iter().map(deployment))}]});
+        read(200, &text.to_string(), "vectors", None)
+            .unwrap()
+            .keeps_unready_tasks
+    };
+    assert!(keeps(Some(i32::MAX), 0, &["PRIMARY"]));
+    assert!(!keeps(Some(3600), 0, &["PRIMARY"]));
+    assert!(!keeps(None, 0, &["PRIMARY"]));
+    assert!(!keeps(Some(i32::MAX), 1, &["PRIMARY"]));
+    assert!(!keeps(Some(i32::MAX), 0, &["PRIMARY", "ACTIVE"]));
+}

@@ -30,6 +30,7 @@ fn wants(tasks: u32) -> WantedService {
         revision: "qdrant:1".to_owned(),
         tasks,
         full: false,
+        keeps_unready_tasks: false,
         deployments: None,
     }
 }

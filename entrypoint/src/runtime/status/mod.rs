@@ -186,9 +186,15 @@ impl Status {
     }
 }
 
-/// The latest observations for the metrics and the status page. No decision depends on them.
+/// The latest observations, for the control port.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
+    /// The task has been admitted to serve, and is unready only because its Qdrant cannot.
+    pub refuses_traffic: bool,
+    /// The node reports of the service's other tasks, at confirmed addresses.
+    pub tasks: Arc<BTreeMap<IpAddr, NodeReport>>,
+    /// The highest formed generation in the store, if it is known.
+    pub formed: Option<GenerationId>,
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<Raised>,
     /// Clients are competing for the task's CPU.
@@ -242,39 +248,40 @@ impl SharedStatus {
     pub(crate) fn is_alive(&self, limit: Duration) -> bool {
         self.last_progress.elapsed() < limit
     }
+}
 
+impl Status {
     /// The body of `/v1/hello`.
     pub(crate) fn report(&self) -> NodeReport {
-        let status = &self.status;
-        let peers = match status.state {
-            NodeState::Member => status.peers.iter().map(|peer| peer.id).collect(),
+        let peers = match self.state {
+            NodeState::Member => self.peers.iter().map(|peer| peer.id).collect(),
             _ => Default::default(),
         };
         NodeReport {
             format: FORMAT,
-            service: status.service.clone(),
-            store_id: status.store_id.clone(),
-            task: status.task.clone(),
-            state: status.state,
-            generation: status.generation.clone(),
-            quarantined: status.quarantined,
-            uri: status.uri.clone(),
-            leads: status.state == NodeState::Member && status.role.as_deref() == Some("Leader"),
-            verified: status.verified,
+            service: self.service.clone(),
+            store_id: self.store_id.clone(),
+            task: self.task.clone(),
+            state: self.state,
+            generation: self.generation.clone(),
+            quarantined: self.quarantined,
+            uri: self.uri.clone(),
+            leads: self.state == NodeState::Member && self.role.as_deref() == Some("Leader"),
+            verified: self.verified,
             peers,
-            peer_id: status.peer_id,
-            serves: status.is_voter.is_some() && status.details.health.fault.is_none(),
-            zone: status.zone.clone(),
-            hears: status.hears.clone(),
-            complete: status.controller.complete,
-            backup: status.backups.running,
+            peer_id: self.peer_id,
+            serves: self.is_voter.is_some() && self.details.health.fault.is_none(),
+            zone: self.zone.clone(),
+            hears: self.hears.clone(),
+            complete: self.controller.complete,
+            backup: self.backups.running,
             details: NodeDetails {
-                ready: status.ready,
-                shut: status.shut.map(|at| {
+                ready: self.ready || (self.seen.refuses_traffic && !self.details.ending),
+                shut: self.shut.map(|at| {
                     let since = at.elapsed().as_millis();
                     u64::try_from(since).unwrap_or(u64::MAX)
                 }),
-                ..status.details.clone()
+                ..self.details.clone()
             },
         }
     }

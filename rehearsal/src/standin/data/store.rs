@@ -70,9 +70,9 @@ impl Shards {
     /// Loads a replica from its file, discarding the last line if the process was killed while writing it.
     pub(crate) fn open(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         let path = Disk::shard_path(&self.root, collection, shard_id);
-        fs::create_dir_all(&path)?;
+        fs::create_dir_all(path.join("segments"))?;
         let clocks = Clocks::open(&path)?;
-        let path = path.join("points.jsonl");
+        let path = path.join("segments/points.jsonl");
         let text = if path.exists() {
             fs::read_to_string(&path)?
         } else {

@@ -1,0 +1,170 @@
+//! The routes that take an operator's remedy to the tasks that need it. They use neither Qdrant nor the store.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use planner::ids::TaskId;
+use planner::membership::rescue::targets;
+use planner::records::Remedy;
+use qdrant_api::wire::Answer;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::{Caller, OwnerQuery, Shared};
+use crate::task::RescueOrder;
+
+pub(super) const INTERNAL_ROUTE: &str = "/v1/remedies";
+/// Longer than an iteration that waits for a hung store, and shorter than a load balancer's idle timeout.
+const TIMEOUT: Duration = Duration::from_secs(45);
+const LONGEST_RESPONSE: usize = 64 << 10;
+
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RescueRequest {
+    /// `{"set_aside": COLLECTION}`, `{"load": COLLECTION}`, `{"skip_entry": {"index": N, "term": N}}` or
+    /// `{"release": TASK}`.
+    #[schema(value_type = Object)]
+    pub remedy: Remedy,
+    /// Only report what each task would do.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+pub(crate) struct RescueOutcome {
+    #[schema(value_type = String)]
+    pub task: TaskId,
+    pub accepted: bool,
+    /// What the task does, or why it has not confirmed the order.
+    pub text: String,
+}
+
+/// Sets a collection aside or skips a Raft entry on the tasks whose Qdrant keeps failing, or releases a waiting task.
+#[utoipa::path(post, path = "/v1/rescue", params(OwnerQuery), request_body = RescueRequest, responses(
+    (status = 200, description = "At least one task has accepted the order.", body = Vec<RescueOutcome>),
+    (status = 409, description = "No task needs the remedy, or none has accepted it."),
+))]
+pub(super) async fn rescue(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Query(by): Query<OwnerQuery>,
+    Json(request): Json<RescueRequest>,
+) -> Response {
+    let remedy = &request.remedy;
+    match order_all(&shared, &request).await {
+        Ok(outcomes) => {
+            if !request.dry_run {
+                let what = format!("ordered the tasks to {remedy}");
+                caller.record(by.name(), &what).await;
+            }
+            Json(outcomes).into_response()
+        }
+        Err(why) => conflict(&why.context(format!("cannot {remedy}"))),
+    }
+}
+
+async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<RescueOutcome>> {
+    let own = shared.shared_status.borrow().status.report();
+    let others = shared.shared_status.borrow().status.seen.tasks.clone();
+    let reports: Vec<_> = others.values().chain([&own]).collect();
+    let targets = targets(&request.remedy, &reports).map_err(anyhow::Error::msg)?;
+    let mut tasks: Vec<_> = targets.iter().map(|report| report.task.clone()).collect();
+    tasks.sort();
+    let outcomes = futures::future::join_all(tasks.into_iter().map(|task| async move {
+        let outcome = order(shared, &task, request).await;
+        RescueOutcome {
+            task,
+            accepted: outcome.is_ok(),
+            text: outcome.unwrap_or_else(|why| format!("{why:#}")),
+        }
+    }))
+    .await;
+    match outcomes.first() {
+        Some(first) if !outcomes.iter().any(|outcome| outcome.accepted) => {
+            bail!("task {}: {}", first.task, first.text)
+        }
+        _ => Ok(outcomes),
+    }
+}
+
+async fn order(shared: &Shared, task: &TaskId, request: &RescueRequest) -> Result<String> {
+    match address_of_other(shared, task)? {
+        Some(address) => text(call(shared, address, INTERNAL_ROUTE, &(task, request)).await?).await,
+        None => order_here(shared, task, request).await,
+    }
+}
+
+pub(super) async fn remedies(
+    State(shared): State<Shared>,
+    Json((task, request)): Json<(TaskId, RescueRequest)>,
+) -> Response {
+    let outcome = order_here(&shared, &task, &request).await;
+    outcome.map_or_else(|why| conflict(&why), IntoResponse::into_response)
+}
+
+async fn order_here(shared: &Shared, task: &TaskId, request: &RescueRequest) -> Result<String> {
+    ensure_is_local(shared, task)?;
+    let (outcome, applied) = oneshot::channel();
+    let order = RescueOrder {
+        remedy: request.remedy.clone(),
+        dry_run: request.dry_run,
+        outcome,
+    };
+    let queued = shared.backups.monitoring.rescue_orders.try_send(order);
+    ensure!(queued.is_ok(), "it is busy with other orders; try again");
+    let applied = tokio::time::timeout(TIMEOUT, applied).await;
+    let applied = applied.context("its reconcile loop has not responded")?;
+    Ok(applied
+        .context("it is stopping, or cannot read its disk")??
+        .to_owned())
+}
+
+/// Addresses are reused, so a request that is meant for another task can arrive here.
+pub(super) fn ensure_is_local(shared: &Shared, task: &TaskId) -> Result<()> {
+    let is_local = shared.shared_status.borrow().status.task == *task;
+    ensure!(is_local, "another task has its address now");
+    Ok(())
+}
+
+/// Returns `None` for this task.
+pub(super) fn address_of_other(shared: &Shared, task: &TaskId) -> Result<Option<IpAddr>> {
+    let status = &shared.shared_status.borrow().status;
+    let found = status.seen.tasks.iter().find(|(_, it)| it.task == *task);
+    match found {
+        _ if status.task == *task => Ok(None),
+        Some((address, _)) => Ok(Some(*address)),
+        None => bail!("no reachable task has this ID; `entrypoint rescue list` shows them"),
+    }
+}
+
+/// Returns another task's successful response.
+pub(super) async fn call(
+    shared: &Shared,
+    address: IpAddr,
+    route: &str,
+    body: &impl Serialize,
+) -> Result<Answer> {
+    let (prober, body) = (&shared.backups.monitoring.prober, serde_json::to_vec(body)?);
+    let answer = prober.post(address, route, body, TIMEOUT).await;
+    let answer = answer.context("it has not responded")?;
+    match answer.code() {
+        200 => Ok(answer),
+        404 => bail!("its image is too old for this"),
+        _ => bail!(text(answer).await?),
+    }
+}
+
+async fn text(answer: Answer) -> Result<String> {
+    let body = answer.whole(LONGEST_RESPONSE).await?;
+    let body = body.context("its response is too large")?;
+    Ok(String::from_utf8_lossy(&body).trim().to_owned())
+}
+
+pub(super) fn conflict(why: &anyhow::Error) -> Response {
+    (StatusCode::CONFLICT, format!("{why:#}\n")).into_response()
+}

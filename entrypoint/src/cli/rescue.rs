@@ -1,0 +1,133 @@
+//! `entrypoint rescue`: shows what keeps each task's Qdrant from running, and orders a remedy.
+
+use std::io::{IsTerminal, Write};
+
+use anyhow::{Context, Result, ensure};
+use axum::http::Method;
+use planner::ids::TaskId;
+use planner::names::CollectionName;
+use planner::records::{RaftEntryId, Remedy};
+use serde::Deserialize;
+
+use super::args::RescueCommand;
+use super::control_port::{CATALOG, COMMIT, ControlPort, EMPTY, parse, with_owner};
+use super::output::{out, outln};
+use super::table;
+use crate::api::control_port::{RescueOutcome, RescueRequest};
+use crate::api::overview::TaskDisk;
+
+const ROUTE: &str = "/v1/rescue";
+
+pub(super) async fn run(port: &ControlPort, command: RescueCommand, json: bool) -> Result<()> {
+    let (remedy, mode) = match command {
+        RescueCommand::List => return list(&disks(port).await?, json),
+        RescueCommand::Download { task } => return download(port, &task).await,
+        RescueCommand::SetAside { collection, mode } => {
+            (Remedy::SetAside(CollectionName(collection)), mode)
+        }
+        RescueCommand::Load { collection, mode } => {
+            (Remedy::Load(CollectionName(collection)), mode)
+        }
+        RescueCommand::SkipEntry { index, mode } => {
+            (Remedy::SkipEntry(entry_at(port, index).await?), mode)
+        }
+        RescueCommand::Release { task, mode } => (Remedy::Release(TaskId(task)), mode),
+    };
+    let dry_run = mode.dry_run;
+    order(port, &RescueRequest { remedy, dry_run }, json).await
+}
+
+async fn disks(port: &ControlPort) -> Result<Vec<TaskDisk>> {
+    #[derive(Deserialize)]
+    struct Overview {
+        disks: Option<Vec<TaskDisk>>,
+    }
+    let text = port.request(Method::GET, "/v1/overview?own=true", EMPTY, COMMIT);
+    let Overview { disks } = parse(text.await?)?;
+    disks.context("the task that answered runs an image without this command")
+}
+
+async fn entry_at(port: &ControlPort, index: u64) -> Result<RaftEntryId> {
+    let disks = disks(port).await?.into_iter();
+    let mut entries = disks.filter_map(|disk| Some(disk.rescue.cause?.entry?.id));
+    entries.find(|id| id.index == index).with_context(|| {
+        format!("no reachable task fails on Raft entry {index}; see `entrypoint rescue list`")
+    })
+}
+
+fn list(disks: &[TaskDisk], json: bool) -> Result<()> {
+    if json {
+        outln!("{}", serde_json::to_string(disks)?);
+        return Ok(());
+    }
+    let rows = disks.iter().map(|disk| {
+        let generation = match (&disk.generation, disk.is_current) {
+            (None, _) => "none".to_owned(),
+            (Some(id), Some(true)) => format!("{id}, the store's"),
+            (Some(id), Some(false)) => format!("{id}, NOT the store's"),
+            (Some(id), None) => id.to_string(),
+        };
+        let set_aside = disk.rescue.set_aside.iter();
+        let mut aside: Vec<_> = set_aside.map(|name| format!("{:?}", name.0)).collect();
+        aside.extend(disk.quarantined.then(|| "quarantined data".to_owned()));
+        [
+            disk.task.0.clone(),
+            generation,
+            aside.join(", "),
+            disk.qdrant.clone(),
+        ]
+    });
+    let head = ["task", "generation", "set aside", "Qdrant"];
+    out!("{}", table::rows(&head, rows, table::width()));
+    Ok(())
+}
+
+async fn order(port: &ControlPort, request: &RescueRequest, json: bool) -> Result<()> {
+    let path = with_owner(ROUTE);
+    let text = port.request(Method::POST, &path, Some(request), CATALOG);
+    let outcomes: Vec<RescueOutcome> = parse(text.await?)?;
+    if json {
+        outln!("{}", serde_json::to_string(&outcomes)?);
+    } else {
+        if request.dry_run {
+            outln!("Dry run; nothing was changed. Without --dry-run:");
+        }
+        for outcome in &outcomes {
+            let refusal = if outcome.accepted {
+                ""
+            } else {
+                "has not accepted: "
+            };
+            outln!("Task {} {refusal}{}.", outcome.task, outcome.text);
+        }
+    }
+    let all_accepted = outcomes.iter().all(|outcome| outcome.accepted);
+    ensure!(
+        all_accepted,
+        "some tasks have not accepted; see `entrypoint rescue list`"
+    );
+    Ok(())
+}
+
+async fn download(port: &ControlPort, task: &str) -> Result<()> {
+    let mut output = std::io::stdout();
+    ensure!(
+        !output.is_terminal(),
+        "the data is a tar archive: redirect the output to a file, and run Docker without -t"
+    );
+    let task: String = url::form_urlencoded::byte_serialize(task.as_bytes()).collect();
+    let path = with_owner(&format!("{ROUTE}/{task}"));
+    let mut answer = port
+        .stream(Method::GET, &path, EMPTY, CATALOG)
+        .await?
+        .without_end();
+    let copied = async {
+        while let Some(chunk) = tokio::time::timeout(CATALOG, answer.piece()).await?? {
+            output.write_all(&chunk)?;
+        }
+        anyhow::Ok(output.flush()?)
+    };
+    copied
+        .await
+        .context("the archive is incomplete; download it again")
+}

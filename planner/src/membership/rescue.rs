@@ -1,0 +1,146 @@
+//! The preconditions of the remedies that an operator can order when the cluster cannot repair itself.
+//!
+//! The task that receives the order selects the [`targets`] from the node reports. Each target then checks the order
+//! again, against what it has just observed itself.
+
+use crate::decision::{Alarm, Decision};
+use crate::destruction::Refused;
+use crate::ids::GenerationId;
+use crate::membership::evidence::node_reports;
+use crate::names::CollectionName;
+use crate::observation::{Dns, Observation, Probe};
+use crate::observed::Observed;
+use crate::records::{CrashCause, NodeReport, RaftEntryId, Remedy};
+use crate::settings::Settings;
+
+/// Whether restarts have not made Qdrant serve. `hangs_on_cause` means that it has been unresponsive for long, in the
+/// same work as before its last exit.
+pub fn is_failing(seen: &Observation, decision: &Decision, hangs_on_cause: bool) -> bool {
+    let cannot_run = |alarm: &Alarm| matches!(alarm, Alarm::CannotRun(_));
+    hangs_on_cause || seen.crash_loop.is_some() || decision.alarms.iter().any(cannot_run)
+}
+
+/// Whether this task's state is a reason for the remedy.
+fn calls_for(remedy: &Remedy, task: &NodeReport) -> bool {
+    let rescue = &task.details.rescue;
+    match remedy {
+        // Any collection may be named: the one that exhausts the memory need not be the one that is loaded last.
+        Remedy::SetAside(_) => rescue.failing,
+        Remedy::Load(name) => rescue.set_aside.contains(name),
+        Remedy::SkipEntry(id) => rescue.failing && exited_on(*id, task),
+        Remedy::Release(id) => task.task == *id && task.details.recovery.rests_for.is_some(),
+    }
+}
+
+fn exited_on(id: RaftEntryId, task: &NodeReport) -> bool {
+    let cause = task.details.rescue.cause.as_ref();
+    cause.is_some_and(|cause| cause.entry.as_ref().is_some_and(|entry| entry.id == id))
+}
+
+/// Whether the remedy may be applied on this task. That includes tasks that are about to fail in the same way.
+pub fn applies_to(remedy: &Remedy, task: &NodeReport) -> bool {
+    let cause = task.details.rescue.cause.as_ref();
+    let will_fail = match remedy {
+        Remedy::SetAside(name) => cause.is_some_and(|it| it.collection.as_ref() == Some(name)),
+        Remedy::SkipEntry(id) => {
+            exited_on(*id, task) || task.details.commit.is_some_and(|commit| commit < id.index)
+        }
+        Remedy::Load(_) | Remedy::Release(_) => false,
+    };
+    will_fail || calls_for(remedy, task)
+}
+
+/// Selects the tasks that get an order. Refuses it unless the state of some task calls for it.
+pub fn targets<'a>(
+    remedy: &Remedy,
+    tasks: &[&'a NodeReport],
+) -> Result<Vec<&'a NodeReport>, Refused> {
+    let Some(first) = tasks.iter().find(|task| calls_for(remedy, task)) else {
+        return Err(Refused(match remedy {
+            Remedy::SetAside(_) => {
+                "no reachable task reports that its Qdrant keeps failing; if it has only begun to crash, retry in a minute"
+                    .to_owned()
+            }
+            Remedy::Load(name) => format!("no reachable task has set {:?} aside", name.0),
+            Remedy::SkipEntry(id) => {
+                format!("no reachable task keeps failing on Raft entry {}", id.index)
+            }
+            Remedy::Release(task) => {
+                format!("task {task} is unreachable, or is not waiting for a quorum recovery")
+            }
+        }));
+    };
+    let same_cluster = tasks.iter().filter(|it| it.generation == first.generation);
+    let (mut targets, others): (Vec<&NodeReport>, Vec<&NodeReport>) = same_cluster
+        .copied()
+        .partition(|task| applies_to(remedy, task));
+    // If one task has survived the entry, so may those that have not reached it yet.
+    if let Remedy::SkipEntry(id) = remedy
+        && others.iter().any(|task| task.serves)
+    {
+        targets.retain(|task| exited_on(*id, task));
+    }
+    Ok(targets)
+}
+
+/// Whether a collection's whole directory may be quarantined, which cannot be undone: Qdrant keeps failing to load it,
+/// although it loads none of its replicas.
+pub fn may_quarantine_collection(
+    name: &CollectionName,
+    task: &NodeReport,
+    loaded_replicas: usize,
+) -> bool {
+    let loading = CrashCause {
+        collection: Some(name.clone()),
+        entry: None,
+    };
+    let rescue = &task.details.rescue;
+    loaded_replicas == 0 && rescue.failing && rescue.cause == Some(loading)
+}
+
+/// Checks that this task may stop waiting for another task's quorum recovery claim.
+///
+/// A claim that the store has lost cannot be formed any more, but it may have been formed before. No task may show a
+/// sign of that. Only the operator can know that none runs out of sight, so this is never automatic.
+pub fn may_release(settings: &Settings, seen: &Observation) -> Result<(), Refused> {
+    let refuse = |why: String| Err(Refused(why));
+    let Some(held) = seen.disk.label.as_ref().and_then(|it| it.held.as_ref()) else {
+        return refuse("it is not waiting for a quorum recovery".to_owned());
+    };
+    let number = held.claim.number;
+    let store = match &seen.store {
+        Observed::Known(store) => store,
+        Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
+    };
+    if store.next_number() > number {
+        return refuse(format!(
+            "the store has a claim for generation {number} or later, so the task continues by itself"
+        ));
+    }
+    let is_newer = |of: &Option<GenerationId>| of.as_ref().is_some_and(|it| it.number >= number);
+    let recorded = store.members.iter();
+    let mut recorded = recorded.filter_map(|(task, it)| is_newer(&it.generation).then_some(task));
+    let running = node_reports(seen).find(|report| {
+        let recovery = &report.details.recovery;
+        is_newer(&report.generation) || recovery.claims.is_some() || recovery.begun
+    });
+    if let Some(task) = running.map(|it| &it.task).or_else(|| recorded.next()) {
+        return refuse(format!("task {task} runs or claims generation {number}"));
+    }
+    let Dns::Arrived(listed) = &seen.dns else {
+        return refuse("DNS does not say which tasks exist".to_owned());
+    };
+    let alive = seen
+        .peers
+        .iter()
+        .filter(|(_, it)| **it != Probe::Unreachable);
+    let unknown = listed.iter().chain(alive.map(|(at, _)| at)).find(|at| {
+        **at != settings.address && !matches!(seen.peers.get(at), Some(Probe::Task { .. }))
+    });
+    match unknown {
+        Some(at) => refuse(format!(
+            "the task at {at} returns no node report, and may run generation {number}"
+        )),
+        None => Ok(()),
+    }
+}
