@@ -44,6 +44,8 @@ const ROUTES: [&str; 7] = [
 
 async fn run(world: &World) -> Result<(), Failure> {
     let points = repairing::begin(world).await?;
+    // The first tasks may all join without an admission, and then no orders are recorded.
+    repairing::kill_and_repair(world, &points, &ordinary(world)?, "to be replaced").await?;
     let backup = made(world).await?;
     finished(world, &asked(world, &backup, under("restored")).await?).await?;
     let tested = || {
