@@ -178,6 +178,13 @@ pub(crate) enum RescueCommand {
         #[command(flatten)]
         mode: RescueMode,
     },
+    /// Quarantine a collection that Qdrant cannot load even though it is set aside. This cannot be undone.
+    Quarantine {
+        /// The collection that is set aside.
+        collection: String,
+        #[command(flatten)]
+        mode: RescueMode,
+    },
     /// Discard the change in a Raft entry that Qdrant keeps failing on.
     SkipEntry {
         /// The entry's index, as shown by `rescue list`.

@@ -28,6 +28,9 @@ pub(super) async fn run(port: &ControlPort, command: RescueCommand, json: bool) 
         RescueCommand::Load { collection, mode } => {
             (Remedy::Load(CollectionName(collection)), mode)
         }
+        RescueCommand::Quarantine { collection, mode } => {
+            (Remedy::Quarantine(CollectionName(collection)), mode)
+        }
         RescueCommand::SkipEntry { index, mode } => {
             (Remedy::SkipEntry(entry_at(port, index).await?), mode)
         }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use planner::decision::Decision;
 use planner::membership::rescue;
 use planner::names::{CollectionName, ShardRef};
@@ -34,7 +34,7 @@ impl Task {
     ) -> Result<(), DiskError> {
         let before = self.rescue.take();
         let known = before.as_ref().map(|before| &before.set_aside);
-        self.set_aside = self.disk.set_aside_replicas(known)?;
+        self.set_aside = self.disk.set_aside_replicas(known);
         let set_aside = self
             .set_aside
             .iter()
@@ -92,7 +92,8 @@ impl Task {
         seen: &Observation,
     ) -> Result<&'static str> {
         let own = self.shared_status.borrow().status.report();
-        ensure!(rescue::applies_to(remedy, &own), "it no longer needs this");
+        let is_target = rescue::may_apply(remedy, &own, seen);
+        ensure!(is_target, "it no longer needs this");
         match remedy {
             Remedy::SetAside(name) => self.set_aside(name, &own, dry_run).await,
             Remedy::Load(name) => {
@@ -101,6 +102,16 @@ impl Task {
                     self.files_of(name)?.load_again()?;
                 }
                 Ok("restarts Qdrant with its replicas of the collection")
+            }
+            Remedy::Quarantine(name) => {
+                self.files_to_quarantine(name, &own)?;
+                if !dry_run {
+                    self.stop_for_remedy().await?;
+                    // Qdrant may have changed the files until it was stopped.
+                    let files = self.files_to_quarantine(name, &own)?;
+                    self.disk.quarantine_collection(&files)?;
+                }
+                Ok("quarantines the whole collection, which cannot be undone, and restarts Qdrant")
             }
             Remedy::SkipEntry(id) => {
                 let can_skip = self.qdrant.has_patch("crash-causes");
@@ -128,35 +139,33 @@ impl Task {
         own: &NodeReport,
         dry_run: bool,
     ) -> Result<&'static str> {
-        let loaded = self.files_of(name)?.loaded_replicas();
-        let quarantines = rescue::may_quarantine_collection(name, own, loaded);
-        if loaded == 0 && !quarantines {
-            bail!("it loads no replica of collection {:?}", name.0);
-        }
+        ensure!(
+            self.files_of(name)?.loaded_replicas() > 0,
+            "it already loads no replica of it; if Qdrant still fails on it, use `entrypoint rescue quarantine`"
+        );
         if !dry_run {
             self.stop_for_remedy().await?;
             // Qdrant may have changed the markers until it was stopped.
-            let files = self.files_of(name)?;
-            match quarantines {
-                true => self.disk.quarantine_collection(&files)?,
-                false => files.set_aside()?,
-            }
+            self.files_of(name)?.set_aside()?;
         }
-        let failed_on = own
-            .details
-            .rescue
-            .cause
-            .as_ref()
-            .and_then(|it| it.collection.as_ref());
-        Ok(match quarantines {
-            false if failed_on.is_some_and(|other| other != name) => {
+        let cause = own.details.rescue.cause.as_ref();
+        Ok(match cause.and_then(|it| it.collection.as_ref()) {
+            Some(other) if other != name => {
                 "restarts Qdrant without its replicas of the collection, although it fails on ANOTHER one"
             }
-            true => "quarantines the whole collection, which cannot be undone, and restarts Qdrant",
-            false => {
-                "restarts Qdrant without its replicas of the collection, and keeps their files"
-            }
+            _ => "restarts Qdrant without its replicas of the collection, and keeps their files",
         })
+    }
+
+    fn files_to_quarantine(
+        &self,
+        name: &CollectionName,
+        own: &NodeReport,
+    ) -> Result<CollectionFiles> {
+        let files = self.files_of(name)?;
+        rescue::may_quarantine_collection(name, own, files.loaded_replicas())
+            .map_err(anyhow::Error::msg)?;
+        Ok(files)
     }
 
     /// Also clears the cause, so that only a new exit can justify the next remedy.

@@ -27,6 +27,11 @@ fn calls_for(remedy: &Remedy, task: &NodeReport) -> bool {
         // Any collection may be named: the one that exhausts the memory need not be the one that is loaded last.
         Remedy::SetAside(_) => rescue.failing,
         Remedy::Load(name) => rescue.set_aside.contains(name),
+        Remedy::Quarantine(name) => {
+            let is_loading =
+                |it: &CrashCause| it.entry.is_none() && it.collection.as_ref() == Some(name);
+            rescue.failing && rescue.cause.as_ref().is_some_and(is_loading)
+        }
         Remedy::SkipEntry(id) => rescue.failing && exited_on(*id, task),
         Remedy::Release(id) => task.task == *id && task.details.recovery.rests_for.is_some(),
     }
@@ -37,17 +42,33 @@ fn exited_on(id: RaftEntryId, task: &NodeReport) -> bool {
     cause.is_some_and(|cause| cause.entry.as_ref().is_some_and(|entry| entry.id == id))
 }
 
-/// Whether the remedy may be applied on this task. That includes tasks that are about to fail in the same way.
-pub fn applies_to(remedy: &Remedy, task: &NodeReport) -> bool {
+/// Whether this task fails, or is about to fail, in the way that the remedy is for.
+fn applies_to(remedy: &Remedy, task: &NodeReport) -> bool {
     let cause = task.details.rescue.cause.as_ref();
     let will_fail = match remedy {
         Remedy::SetAside(name) => cause.is_some_and(|it| it.collection.as_ref() == Some(name)),
         Remedy::SkipEntry(id) => {
             exited_on(*id, task) || task.details.commit.is_some_and(|commit| commit < id.index)
         }
-        Remedy::Load(_) | Remedy::Release(_) => false,
+        Remedy::Load(_) | Remedy::Quarantine(_) | Remedy::Release(_) => false,
     };
     will_fail || calls_for(remedy, task)
+}
+
+fn is_target(remedy: &Remedy, task: &NodeReport, tasks: &[&NodeReport]) -> bool {
+    let has_survived = |other: &&NodeReport| {
+        other.generation == task.generation && other.serves && !applies_to(remedy, other)
+    };
+    match remedy {
+        // If one task has survived the entry, so may those that have not reached it yet.
+        Remedy::SkipEntry(id) if tasks.iter().any(has_survived) => exited_on(*id, task),
+        _ => applies_to(remedy, task),
+    }
+}
+
+/// Whether the task that has received an order is still one of its [`targets`], by its own observation.
+pub fn may_apply(remedy: &Remedy, own: &NodeReport, seen: &Observation) -> bool {
+    is_target(remedy, own, &Vec::from_iter(node_reports(seen)))
 }
 
 /// Selects the tasks that get an order. Refuses it unless the state of some task calls for it.
@@ -62,6 +83,9 @@ pub fn targets<'a>(
                     .to_owned()
             }
             Remedy::Load(name) => format!("no reachable task has set {:?} aside", name.0),
+            Remedy::Quarantine(name) => {
+                format!("no reachable task keeps failing to load {:?}", name.0)
+            }
             Remedy::SkipEntry(id) => {
                 format!("no reachable task keeps failing on Raft entry {}", id.index)
             }
@@ -71,31 +95,25 @@ pub fn targets<'a>(
         }));
     };
     let same_cluster = tasks.iter().filter(|it| it.generation == first.generation);
-    let (mut targets, others): (Vec<&NodeReport>, Vec<&NodeReport>) = same_cluster
-        .copied()
-        .partition(|task| applies_to(remedy, task));
-    // If one task has survived the entry, so may those that have not reached it yet.
-    if let Remedy::SkipEntry(id) = remedy
-        && others.iter().any(|task| task.serves)
-    {
-        targets.retain(|task| exited_on(*id, task));
-    }
-    Ok(targets)
+    let targets = same_cluster.filter(|task| is_target(remedy, task, tasks));
+    Ok(targets.copied().collect())
 }
 
-/// Whether a collection's whole directory may be quarantined, which cannot be undone: Qdrant keeps failing to load it,
-/// although it loads none of its replicas.
+/// Checks that a collection's whole directory may be quarantined, which cannot be undone: Qdrant keeps failing to load
+/// it, although it loads none of its replicas.
 pub fn may_quarantine_collection(
     name: &CollectionName,
     task: &NodeReport,
     loaded_replicas: usize,
-) -> bool {
-    let loading = CrashCause {
-        collection: Some(name.clone()),
-        entry: None,
-    };
-    let rescue = &task.details.rescue;
-    loaded_replicas == 0 && rescue.failing && rescue.cause == Some(loading)
+) -> Result<(), Refused> {
+    let refuse = |why: &str| Err(Refused(why.to_owned()));
+    if !calls_for(&Remedy::Quarantine(name.clone()), task) {
+        return refuse("its Qdrant does not keep failing to load the collection");
+    }
+    if loaded_replicas > 0 {
+        return refuse("it still loads replicas of the collection; set it aside first");
+    }
+    Ok(())
 }
 
 /// Checks that this task may stop waiting for another task's quorum recovery claim.

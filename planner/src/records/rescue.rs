@@ -80,6 +80,9 @@ pub enum Remedy {
     /// Undo [`Remedy::SetAside`].
     #[display("load collection {:?} again", _0.0)]
     Load(CollectionName),
+    /// Move this collection's whole directory into the quarantine. This cannot be undone.
+    #[display("quarantine collection {:?}", _0.0)]
+    Quarantine(CollectionName),
     /// Treat this entry as empty.
     #[display("skip Raft entry {}", _0.index)]
     SkipEntry(RaftEntryId),

@@ -1,7 +1,7 @@
 //! Tests which tasks get an operator's remedy, and when it is refused.
 
 use planner::membership::memory::{MustNotRun, TaskMemory};
-use planner::membership::rescue::{may_quarantine_collection, may_release, targets};
+use planner::membership::rescue::{may_apply, may_quarantine_collection, may_release, targets};
 use planner::observation::Probe;
 use planner::records::{
     CrashCause, HoldMark, NodeReport, NodeState, RaftEntry, RaftEntryId, Remedy,
@@ -86,8 +86,20 @@ fn a_task_that_is_behind_skips_the_entry_only_if_no_task_has_survived_it() {
 }
 
 #[test]
+fn a_task_that_is_behind_refuses_the_order_if_it_sees_a_survivor_itself() {
+    let accepts_beside = |other| {
+        let mut scene = Scene::member();
+        scene.at(3, probe(other, None));
+        may_apply(&Remedy::SkipEntry(ENTRY), &serving(1, 19), &scene.seen)
+    };
+    assert!(accepts_beside(failing(3, Some(ENTRY))));
+    assert!(!accepts_beside(serving(3, 20)));
+}
+
+#[test]
 fn a_collection_is_quarantined_only_if_it_fails_to_load_without_its_replicas() {
-    let may = |name: &str, task, loaded| may_quarantine_collection(&name.into(), &task, loaded);
+    let may =
+        |name: &str, task, loaded| may_quarantine_collection(&name.into(), &task, loaded).is_ok();
     assert!(may("c", failing(1, None), 0));
     assert!(!may("c", failing(1, None), 1));
     assert!(!may("other", failing(1, None), 0));

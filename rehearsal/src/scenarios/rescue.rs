@@ -127,10 +127,14 @@ fn corrupt(world: &World, file: fn(PathBuf) -> Result<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-async fn set_aside(world: &World, via: &Task) -> Result<(), Failure> {
+/// Waits until every task fails on the harmful collection, and orders `remedy` after `mistake` has been refused.
+async fn order(world: &World, via: &Task, mistake: &str, remedy: &str) -> Result<(), Failure> {
     let cause = r#"keeps failing while loading the data of collection \"harmful\""#;
     listed(world, via, cause, world.size()).await?;
-    world.step(command(via, &["rescue", "set-aside", HARMFUL]).await?);
+    if let Ok(output) = command(via, &["rescue", mistake, HARMFUL]).await {
+        return Err(Failure::new("the wrong remedy is refused", output));
+    }
+    world.step(command(via, &["rescue", remedy, HARMFUL]).await?);
     Ok(())
 }
 
@@ -208,7 +212,7 @@ async fn collection(world: &World) -> Result<(), Failure> {
     })?;
     until_all_ready(world, false).await?;
     world.nobody_is_replaced(timing::LOSS * 2).await?;
-    set_aside(world, &task).await?;
+    order(world, &task, "quarantine", "set-aside").await?;
     until_all_ready(world, true).await?;
     transfer_fails(world, &task).await?;
     points.more(world, 30).await?;
@@ -228,9 +232,9 @@ async fn collection(world: &World) -> Result<(), Failure> {
 async fn config(world: &World) -> Result<(), Failure> {
     let (points, task) = begin_with_harmful(world).await?;
     corrupt(world, |collection| Ok(collection.join("config.json")))?;
-    set_aside(world, &task).await?;
+    order(world, &task, "quarantine", "set-aside").await?;
     listed(world, &task, r#""set_aside":["harmful"]"#, world.size()).await?;
-    set_aside(world, &task).await?;
+    order(world, &task, "set-aside", "quarantine").await?;
     until_all_ready(world, true).await?;
     listed(world, &task, r#""quarantined":true"#, world.size()).await?;
     finish(world, &task, points).await

@@ -26,8 +26,8 @@ const LONGEST_RESPONSE: usize = 64 << 10;
 #[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RescueRequest {
-    /// `{"set_aside": COLLECTION}`, `{"load": COLLECTION}`, `{"skip_entry": {"index": N, "term": N}}` or
-    /// `{"release": TASK}`.
+    /// `{"set_aside": COLLECTION}`, `{"load": COLLECTION}`, `{"quarantine": COLLECTION}`,
+    /// `{"skip_entry": {"index": N, "term": N}}` or `{"release": TASK}`.
     #[schema(value_type = Object)]
     pub remedy: Remedy,
     /// Only report what each task would do.

@@ -29,6 +29,18 @@ function remedyButton(title, remedy, risk) {
   }));
 }
 
+/** @param {string} name */
+function setAsideButton(name) {
+  const loses = ['These tasks do not serve the collection until you restore it or load it again.'];
+  return remedyButton(`Set ${name} aside`, { set_aside: name }, { loses, typed: name });
+}
+
+/** @param {string} name */
+function quarantineButton(name) {
+  const loses = ['These tasks can never load the collection again. Its files can still be downloaded.'];
+  return remedyButton(`Quarantine ${name}`, { quarantine: name }, { loses, typed: name });
+}
+
 /** @param {TaskDisk} disk */
 function remediesFor({ task, failing, cause, set_aside, waits_for_claim }) {
   const { entry, collection } = failing && cause ? cause : { entry: null, collection: null };
@@ -39,16 +51,7 @@ function remediesFor({ task, failing, cause, set_aside, waits_for_claim }) {
         { skip_entry: { index: entry.index, term: entry.term } },
         { loses: [`The change that it requested (${entry.operation}).`], typed: String(entry.index) },
       ),
-    !entry &&
-      collection &&
-      remedyButton(
-        `Set ${collection} aside`,
-        { set_aside: collection },
-        {
-          loses: ['These tasks do not serve the collection until you restore it or load it again.'],
-          typed: collection,
-        },
-      ),
+    !entry && collection && (set_aside.includes(collection) ? quarantineButton : setAsideButton)(collection),
     ...set_aside.map((name) =>
       remedyButton(`Load ${name} again`, { load: name }, { loses: ['These tasks serve nothing while they restart.'] }),
     ),

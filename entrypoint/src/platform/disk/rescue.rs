@@ -97,23 +97,34 @@ impl Disk {
     }
 
     /// The replicas that are set aside. `among` limits the search.
+    ///
+    /// An unreadable directory is logged and skipped. Qdrant fails on it too, and the reconcile loop must go on to
+    /// rebuild the node.
     pub(crate) fn set_aside_replicas(
         &self,
         among: Option<&BTreeSet<CollectionName>>,
-    ) -> Result<BTreeSet<ShardRef>, DiskError> {
-        let all = self.storage.join("collections");
-        let names = match among {
-            Some(names) => names.clone(),
-            None => names_in(&all)?.into_iter().map(CollectionName).collect(),
+    ) -> BTreeSet<ShardRef> {
+        let log = |error: &DiskError| {
+            tracing::warn!(
+                event = crate::events::ACTION_FAILED,
+                "Cannot check for replicas that are set aside: {}",
+                crate::log::chain(error)
+            );
         };
+        let all = self.storage.join("collections");
+        let names = among.cloned().unwrap_or_else(|| {
+            let names = names_in(&all).inspect_err(log).unwrap_or_default();
+            names.into_iter().map(CollectionName).collect()
+        });
         let mut found = BTreeSet::new();
         for name in names {
-            for shard in CollectionFiles::read(all.join(&name.0))?.set_aside {
+            let files = CollectionFiles::read(all.join(&name.0)).inspect_err(log);
+            for shard in files.into_iter().flat_map(|files| files.set_aside) {
                 let collection = name.clone();
                 found.insert(ShardRef { collection, shard });
             }
         }
-        Ok(found)
+        found
     }
 
     /// The caller must check [`planner::membership::rescue::may_quarantine_collection`] immediately before.
@@ -185,7 +196,7 @@ mod tests {
         files().set_aside().unwrap();
         assert_eq!(marked(), [true, true, false]);
         assert_eq!(
-            disk.set_aside_replicas(None).unwrap(),
+            disk.set_aside_replicas(None),
             [ShardRef {
                 collection: "c".into(),
                 shard: ShardId(0)
@@ -194,7 +205,18 @@ mod tests {
         );
         files().load_again().unwrap();
         assert_eq!(marked(), [false, true, false]);
-        assert_eq!(disk.set_aside_replicas(None).unwrap(), [].into());
+        assert_eq!(disk.set_aside_replicas(None), [].into());
+    }
+
+    #[test]
+    fn an_unreadable_collection_does_not_hide_the_others() {
+        let root = tempfile::tempdir().unwrap();
+        let disk = disk(root.path());
+        let files = disk.collection(&"c".into()).unwrap().unwrap();
+        files.set_aside().unwrap();
+        std::os::unix::fs::symlink("a", root.path().join("collections/a")).unwrap();
+        assert!(disk.collection(&"a".into()).is_err());
+        assert_eq!(disk.set_aside_replicas(None).len(), 1);
     }
 
     #[test]
