@@ -6,7 +6,6 @@ mod hex;
 mod patch;
 mod pin;
 mod probe;
-mod purity;
 mod rebase;
 mod run;
 mod source;
@@ -41,8 +40,6 @@ enum Command {
     Probe(probe::Options),
     /// Check our patches and probes against another Qdrant release. Exit code: 0 passed, 1 failed, 2 could not run.
     Rebase(rebase::Options),
-    /// Check that the planner uses no I/O, clocks or async runtimes.
-    Purity,
 }
 
 fn main() -> ExitCode {
@@ -71,7 +68,6 @@ fn dispatch(cli: Cli) -> anyhow::Result<bool> {
         Command::Patch { what } => patch::run(&root, &what)?,
         Command::Probe(options) => return probe::run(&root, &options),
         Command::Rebase(options) => return rebase::run(&root, &options),
-        Command::Purity => purity::run(&root)?,
     }
     Ok(true)
 }

@@ -1,5 +1,11 @@
 //! Tests for backup decisions: schedule, records, source selection, retention, verification and restore.
 #![allow(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "only the planner itself must be free of side effects"
+)]
+#![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::unwrap_in_result,

@@ -3,6 +3,12 @@
 //!
 //! `MODEL_LONG=1` runs more schedules, and `MODEL_DEEP=1` also searches deeper; see [`depth`].
 #![allow(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "only the planner itself must be free of side effects"
+)]
+#![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,

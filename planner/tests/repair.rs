@@ -3,6 +3,12 @@
 //! `UPDATE_GOLDEN=1` rewrites the golden files `repair/scripts/*.out`. `MODEL_LONG=1` and `MODEL_DEEP=1` run more
 //! random schedules ([`depth`]), and `HEAL_SEED=n` runs a single one.
 #![allow(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "only the planner itself must be free of side effects"
+)]
+#![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::unwrap_in_result,

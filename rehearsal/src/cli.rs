@@ -23,7 +23,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-reads`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -83,9 +83,6 @@ pub(crate) struct Args {
     /// Write all measurements to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Write a self-contained HTML report to this file
-    #[arg(long, value_name = "FILE")]
-    pub html: Option<PathBuf>,
     /// Print verdicts only
     #[arg(long)]
     pub quiet: bool,
@@ -95,7 +92,7 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-slow-store`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
+    /// Points of `bench-backup`, `bench-restore`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: Option<u64>,
     /// Vector dimensions of those points
@@ -206,17 +203,11 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     match args.scenario.as_str() {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
-        "bench-reads" => return bench::reads::main(&plan, runs).await,
-        "bench-writes" => return bench::writes::main(&plan, runs).await,
-        "bench-failover" => return bench::failover::main(&plan, runs).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-verification" => return bench::verification::main(&plan, runs, amount).await,
         "bench-large" => return bench::backup::large::main(&plan, tasks, runs, points).await,
         "bench-small" => {
             return bench::backup::small::main(&plan, tasks, runs, plan.times.unwrap_or(100)).await;
-        }
-        "bench-slow-store" => {
-            return bench::backup::slow_store::main(&plan, runs, points, args.dim.into()).await;
         }
         name if name.starts_with("bench-many") => {
             let case = name.trim_start_matches("bench-many");
@@ -237,10 +228,6 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     if let Some(path) = &args.json {
         let text = serde_json::to_string_pretty(&report).context("write the report as JSON")?;
         std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
-    }
-    if let Some(path) = &args.html {
-        let page = report::html::page(&report);
-        std::fs::write(path, page).with_context(|| format!("write {}", path.display()))?;
     }
     report.print();
     println!("{}", report.verdict);

@@ -48,9 +48,6 @@ pub(crate) struct CaseReport {
     pub story: Story,
     /// The timeline's events.
     pub events: Vec<Event>,
-    /// Captures of the entrypoint's status page, for replay in the report.
-    #[serde(skip)]
-    pub moments: Vec<serde_json::Value>,
     /// Allowlisted WARN and ERROR log events, with their counts.
     pub excused: std::collections::BTreeMap<String, usize>,
 }
@@ -147,7 +144,6 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         figures: Figures::default(),
         story: Story::default(),
         events: Vec::new(),
-        moments: Vec::new(),
         excused: Default::default(),
     };
     if setup.size < setup.at_least {
@@ -251,7 +247,6 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         };
         report.excused = world.judge.excused();
         report.events = world.timeline.events();
-        report.moments = world.observer.moments();
         world.end().await;
         if plan.keep {
             println!("disks and logs are in {}", world.folder().display());

@@ -2,7 +2,6 @@
 //! ("raw") in the same run.
 
 pub(crate) mod backup;
-pub(crate) mod failover;
 pub(crate) mod form;
 pub(crate) mod idle;
 mod managed;
@@ -11,11 +10,9 @@ pub(crate) mod many;
 pub(crate) mod ordering;
 mod placement;
 pub(crate) mod raw;
-pub(crate) mod reads;
 pub(crate) mod repair;
 pub(crate) mod rollout;
 pub(crate) mod verification;
-pub(crate) mod writes;
 
 use anyhow::anyhow;
 use serde::Serialize;

@@ -3,7 +3,6 @@
 pub(crate) mod ask;
 pub(crate) mod copies;
 pub(crate) mod logs;
-pub(crate) mod moments;
 pub(crate) mod sample;
 pub(crate) mod story;
 pub(crate) mod watcher;
@@ -18,7 +17,6 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::logs::Tails;
-use self::moments::Moments;
 use self::sample::Sample;
 use self::story::Story;
 use crate::ecs::Ecs;
@@ -33,7 +31,6 @@ pub(crate) struct Observer {
     story: Arc<Mutex<Story>>,
     looks: AbortOnDropHandle<()>,
     interval: Arc<Mutex<Option<Duration>>>,
-    moments: Mutex<Option<Moments>>,
 }
 
 impl Observer {
@@ -46,7 +43,6 @@ impl Observer {
         let (publish, latest) = watch::channel(Arc::new(Sample::default()));
         let story = Arc::new(Mutex::new(Story::default()));
         let keep = story.clone();
-        let moments = Moments::start(client.clone(), ecs.clone(), timeline.clone());
         let interval = Arc::new(Mutex::new(None));
         let longer = interval.clone();
         let looks = tokio::spawn(async move {
@@ -88,7 +84,6 @@ impl Observer {
             story,
             interval,
             looks: AbortOnDropHandle::new(looks),
-            moments: Mutex::new(Some(moments)),
         })
     }
 
@@ -96,7 +91,6 @@ impl Observer {
     /// task.
     pub(crate) fn stop(&self) {
         self.looks.abort();
-        lock(&self.moments).take();
     }
 
     /// Samples once a second from now on, for measurements that still need to know the leader.
@@ -117,13 +111,6 @@ impl Observer {
     /// The newest sample of the tasks' state.
     pub(crate) fn latest(&self) -> Arc<Sample> {
         self.latest.borrow().clone()
-    }
-
-    /// The captures of the entrypoint's status page.
-    pub(crate) fn moments(&self) -> Vec<serde_json::Value> {
-        lock(&self.moments)
-            .as_ref()
-            .map_or_else(Vec::new, Moments::all)
     }
 
     /// The state changes recorded so far.

@@ -1,8 +1,6 @@
-//! The report of a run: console summary, verdict line, JSON file and HTML page.
+//! The report of a run: console summary, verdict line and JSON file.
 
 pub(crate) mod figures;
-pub(crate) mod html;
-mod svg;
 
 use serde::Serialize;
 
@@ -11,21 +9,6 @@ use crate::run::{CaseReport, Outcome, summary};
 use crate::world::Plan;
 
 use self::figures::Spread;
-
-/// The task phases that have their own color in the HTML timeline, in the order of the legend.
-const PHASES: [&str; 11] = [
-    "starting",
-    "discovering",
-    "waiting",
-    "founding",
-    "joining",
-    "member",
-    "fenced",
-    "blocked",
-    "stopping",
-    "silent",
-    "paused",
-];
 
 /// The report, as `--json` writes it.
 #[derive(Debug, Clone, Serialize)]

@@ -20,7 +20,7 @@ async function selectBackup(id) {
   const selection = id ? { id, details: id === selectedBackup?.id ? selectedBackup.details : undefined } : null;
   selectedBackup = selection;
   render();
-  if (!selection || !state.overview || isReplay) return;
+  if (!selection || !state.overview) return;
   try {
     selection.details = await requestJson('GET', backupRoute(selection.id));
   } catch (error) {
@@ -81,7 +81,7 @@ function backupView({ id, details, error }) {
     return [title, problem];
   }
   if (!details)
-    return [title, soft(isReplay ? 'The recording does not include its collections.' : 'Reading the backup…')];
+    return [title, soft('Reading the backup…')];
   const { pin } = details;
   const actions = [
     actionButton('Verify', () => verifyAction(details)),

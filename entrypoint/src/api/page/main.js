@@ -9,10 +9,6 @@ const STALE_SECONDS = 15;
 /** One task may refuse a key that the others accept, during a key rotation or if it predates JWT access. */
 const MOST_REFUSALS = 3;
 
-/** A rehearsal report puts recorded overviews here, which are replayed instead of polling. */
-const recording = $('recorded').textContent?.trim() ?? '';
-const isReplay = recording !== '';
-
 /** @returns {State} */
 const emptyState = () => ({ overview: null, access: 'none', restores: null, changes: null, changesError: '' });
 /** It is replaced when the key changes, so that late answers for the earlier key are discarded. */
@@ -43,7 +39,7 @@ function render() {
   ]) {
     section(overview);
   }
-  if (!isReplay) drawDashboardLink(overview);
+  drawDashboardLink(overview);
   drawOperations();
   drawBackup();
   drawChanges();
@@ -172,23 +168,6 @@ function submitKey(event) {
   refresh();
 }
 
-function replay() {
-  /** @type {{when: string, overview: Overview}[]} */
-  const moments = JSON.parse(recording);
-  const slider = $input('moment');
-  const showMoment = () => {
-    const { when, overview } = moments[Number(slider.value)];
-    setText('when', when);
-    state.overview = overview;
-    render();
-  };
-  $('all').hidden = false;
-  $('play').hidden = false;
-  slider.max = String(moments.length - 1);
-  slider.addEventListener('input', showMoment);
-  showMoment();
-}
-
 function start() {
   migrateApiKey();
   loadOperations();
@@ -207,5 +186,4 @@ function start() {
 }
 
 $('runbook-close').addEventListener('click', () => typedElement('runbook', HTMLDialogElement).close());
-if (isReplay) replay();
-else start();
+start();

@@ -4,13 +4,11 @@
 //! <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_DescribeServices.html>
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use aws_credential_types::Credentials;
-use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
-use aws_sigv4::sign::v4;
-use axum::http::Request;
 use axum::http::request::Builder;
+use axum::http::{HeaderMap, HeaderValue, Request};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
 use planner::ids::TaskId;
 use planner::records::{Deployments, WantedService};
 use qdrant_api::wire::{Broken, Connections, Wire};
@@ -249,10 +247,8 @@ impl Api {
     async fn call(&self, target: &str, body: &str) -> Result<(u16, String), ApiError> {
         let keys = self.keys().await?;
         let url = format!("{}/", self.endpoint);
-        let mut request = Request::post(&url)
-            .header("content-type", CONTENT_TYPE)
-            .header("x-amz-target", target);
-        for (name, value) in self.signature(&keys, &url, target, body, SystemTime::now())? {
+        let mut request = Request::post(&url);
+        for (name, value) in &self.signed_headers(&keys, &url, target, body)? {
             request = request.header(name, value);
         }
         self.send(request, body, ApiError::Unreachable).await
@@ -305,39 +301,37 @@ impl Api {
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }
 
-    /// Computes the SigV4 headers for a request.
-    fn signature(
+    /// The headers of a request, including its SigV4 signature.
+    fn signed_headers(
         &self,
         keys: &Keys,
         url: &str,
         target: &str,
         body: &str,
-        now: SystemTime,
-    ) -> Result<Vec<(String, String)>, ApiError> {
+    ) -> Result<HeaderMap, ApiError> {
         let failed = |what: &dyn std::fmt::Display| ApiError::Sign(what.to_string());
-        let token = keys.token.as_ref().map(|token| token.expose().to_owned());
-        let (id, secret) = (keys.id.expose(), keys.secret.expose());
-        let identity = Credentials::new(id, secret, token, None, "task role").into();
-        let params = v4::SigningParams::builder()
-            .identity(&identity)
-            .region(&self.region)
-            .name("ecs")
-            .time(now)
-            .settings(SigningSettings::default())
-            .build()
-            .map_err(|error| failed(&error))?
-            .into();
-        let headers = [("content-type", CONTENT_TYPE), ("x-amz-target", target)];
-        let body = SignableBody::Bytes(body.as_bytes());
-        let request = SignableRequest::new("POST", url, headers.into_iter(), body)
+        let credential = AwsCredential {
+            key_id: keys.id.expose().to_owned(),
+            secret_key: keys.secret.expose().to_owned(),
+            token: keys.token.as_ref().map(|token| token.expose().to_owned()),
+        };
+        // The authorizer panics on an invalid URL or header value.
+        url::Url::parse(url).map_err(|error| failed(&error))?;
+        for text in [&credential.key_id, &self.region]
+            .into_iter()
+            .chain(&credential.token)
+        {
+            HeaderValue::from_str(text).map_err(|error| failed(&error))?;
+        }
+        let mut request = Request::post(url)
+            .header("content-type", CONTENT_TYPE)
+            .header("x-amz-target", target)
+            .body(body.to_owned().into())
             .map_err(|error| failed(&error))?;
-        let signed = sign(request, &params).map_err(|error| failed(&error))?;
-        let (instructions, _) = signed.into_parts();
-        let (headers, _) = instructions.into_parts();
-        Ok(headers
-            .iter()
-            .map(|header| (header.name().to_owned(), header.value().to_owned()))
-            .collect())
+        AwsAuthorizer::new(&credential, "ecs", &self.region)
+            .try_authorize(&mut request, None)
+            .map_err(|error| failed(&error))?;
+        Ok(request.into_parts().0.headers)
     }
 }
 

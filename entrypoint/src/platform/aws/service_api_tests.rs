@@ -141,7 +141,7 @@ async fn sends_a_signed_request_and_reads_the_primary_deployment() {
         "{signature}"
     );
     assert!(
-        signature.contains("SignedHeaders=content-type;host;x-amz-date;"),
+        signature.contains("SignedHeaders=content-type;host;x-amz-content-sha256;x-amz-date;"),
         "{signature}"
     );
     assert!(!signature.contains("s3cr3t"));
@@ -319,14 +319,22 @@ async fn the_signature_covers_the_body_and_the_time() {
     let entries = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
     let api = Api::new(&config(&entries), &identity()).unwrap();
     let keys = api.keys().await.unwrap();
-    let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let sign = |body, at| {
-        api.signature(&keys, "https://ecs/", DESCRIBE_SERVICES, body, at)
-            .unwrap()
-    };
-    assert_eq!(sign("{}", at), sign("{}", at));
-    assert_ne!(sign("{}", at), sign("{ }", at));
-    assert_ne!(sign("{}", at), sign("{}", at + Duration::from_secs(1)));
+    let sign = |keys: &Keys| api.signed_headers(keys, "https://ecs/", DESCRIBE_SERVICES, "{}");
+    let headers = sign(&keys).unwrap();
+    assert_eq!(
+        headers["x-amz-content-sha256"],
+        "44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"
+    );
+    let signature = headers["authorization"].to_str().unwrap();
+    assert!(
+        signature.contains(";x-amz-content-sha256;x-amz-date;"),
+        "{signature}"
+    );
+    let token = Some(Secret::new("two\nlines".to_owned()));
+    assert!(matches!(
+        sign(&Keys { token, ..keys }),
+        Err(ApiError::Sign(_))
+    ));
 }
 
 #[test]

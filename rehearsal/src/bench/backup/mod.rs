@@ -7,7 +7,6 @@ mod latency;
 mod plain;
 mod publish;
 pub(crate) mod restore;
-pub(crate) mod slow_store;
 pub(crate) mod small;
 
 use std::collections::BTreeMap;
