@@ -54,7 +54,7 @@ const LIVENESS_FLOOR: Duration = Duration::from_secs(60);
 const WAITING_RESCUE_ORDERS: usize = 4;
 
 /// Runs the program and returns its exit code. `args` excludes the program name.
-pub fn main(args: Vec<OsString>) -> u8 {
+pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
     crate::platform::heap::use_single_arena();
     if let Err(error) = crate::platform::descriptors::raise_limit() {
         eprintln!("entrypoint: cannot raise the open file limit: {error}");
@@ -79,7 +79,7 @@ pub fn main(args: Vec<OsString>) -> u8 {
         }
         None => match runtime.block_on(cli::execute(args)) {
             Next::Exit(code) => code,
-            Next::RunTask(config) => runtime.block_on(run(*config)),
+            Next::RunTask(config) => runtime.block_on(run(*config, runbook)),
         },
     };
     // Do not wait for blocking threads: a hung store call would keep the process from exiting.
@@ -92,9 +92,9 @@ fn exit_code(code: i32) -> u8 {
 }
 
 /// Runs the task until it is stopped, and returns the exit code.
-async fn run(config: Config) -> u8 {
+async fn run(config: Config, runbook: &'static str) -> u8 {
     let _flushed_at_the_end = log::start(config.log, config.log_level);
-    match run_task(Arc::new(config)).await {
+    match run_task(Arc::new(config), runbook).await {
         Ok(code) => {
             tracing::info!(event = events::STOPPED, code, "Exiting with code {code}");
             exit_code(code)
@@ -106,7 +106,7 @@ async fn run(config: Config) -> u8 {
     }
 }
 
-async fn run_task(config: Arc<Config>) -> anyhow::Result<i32> {
+async fn run_task(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<i32> {
     // Install the handlers first, so that a signal during setup causes a clean exit.
     let mut term = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
     let mut int = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
@@ -114,7 +114,7 @@ async fn run_task(config: Arc<Config>) -> anyhow::Result<i32> {
     for warning in &config.warnings {
         tracing::warn!(event = events::WARNING, "{warning}");
     }
-    let set_up = set_up(Arc::clone(&config));
+    let set_up = set_up(Arc::clone(&config), runbook);
     let (mut task, _held) = tokio::select! {
         task = set_up => task?,
         _ = term.recv() => return Ok(0),
@@ -142,7 +142,7 @@ async fn run_task(config: Arc<Config>) -> anyhow::Result<i32> {
     }
 }
 
-async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
+async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(Task, Held)> {
     let http = Wire::new(Connections::single(), None).context("cannot create the HTTP client")?;
     let identity = identity::discover(&config, &http, METADATA_LIMIT)
         .await
@@ -233,6 +233,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         restore_requests,
         sources,
         monitoring: control_port::Monitoring {
+            runbook,
             read_only_key: config.qdrant.read_only_api_key.clone(),
             jwt_rbac: config.qdrant.jwt_rbac,
             changes,

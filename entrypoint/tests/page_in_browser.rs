@@ -21,6 +21,7 @@ use axum::{Json, Router};
 use entrypoint::api::page;
 use serde_json::{Value, json};
 
+const RUNBOOK: &str = include_str!("../../docs/runbook.md");
 const EVIL: &str = "<img src=x onerror=\"document.title='broken in'\">";
 
 fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
@@ -62,7 +63,7 @@ fn overview() -> Value {
 /// Serves the page as the control port does, and returns the overviews in order, repeating the last. If `overviews` is
 /// empty, every request for an overview gets 401.
 async fn serve(overviews: Vec<Value>) -> SocketAddr {
-    serve_page(page::HTML.to_owned(), page::POLICY.clone(), overviews).await
+    serve_page(page::html(RUNBOOK), page::POLICY.clone(), overviews).await
 }
 
 async fn serve_page(html: String, policy: String, overviews: Vec<Value>) -> SocketAddr {
@@ -195,7 +196,7 @@ async fn an_operator_restores_and_decides_by_clicks() {
     const PAGE_SCRIPT: &str = "<script type=\"module\">";
     let scenarios = include_str!("../src/api/page/tests/actions.js");
     let both = format!("<script type=\"module\" nonce=\"test\">{scenarios}</script>{PAGE_SCRIPT}");
-    let html = page::HTML.replacen(PAGE_SCRIPT, &both, 1);
+    let html = page::html(RUNBOOK).replacen(PAGE_SCRIPT, &both, 1);
     let policy = page::POLICY.replace("script-src", "script-src 'nonce-test'");
     let mut overview = overview();
     overview["backups"]["kept"] = json!({ "newest": "20261222T214500Z", "all": [{

@@ -114,7 +114,7 @@ pub fn main() -> ExitCode {
         .map(std::path::Path::new)
         .and_then(|path| path.file_name());
     if called.is_some_and(tools::is_standin) {
-        return crate::standin::main();
+        return standin::main();
     }
     if let [_, command, rest @ ..] = args.as_slice()
         && command == process::GUARD

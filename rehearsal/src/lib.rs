@@ -17,7 +17,6 @@ mod report;
 mod run;
 mod scenario;
 mod scenarios;
-pub mod standin;
 mod template;
 mod timeline;
 pub mod timing;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use entrypoint::qdrant::Build;
 use planner::release::is_older;
+use standin::{STANDIN_NAME, version_of};
 
 use crate::ecs::Change;
-use crate::standin::version_of;
-use crate::tools::{Qdrant, STANDIN_NAME};
+use crate::tools::Qdrant;
 
 /// Environment variable with the path of the older Qdrant.
 const VARIABLE: &str = "QDRANT_BIN_OLD";

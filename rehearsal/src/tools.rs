@@ -6,9 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use entrypoint::qdrant::Build;
 use serde::Serialize;
-
-/// When invoked through a symlink with this name, this executable acts as the stand-in.
-pub(crate) const STANDIN_NAME: &str = "standin-qdrant";
+use standin::STANDIN_NAME;
 
 /// Whether this program name denotes the stand-in, with or without a version suffix.
 pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {

@@ -28,7 +28,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-pub use planner::records::backup::ids::Sha256 as Id;
+pub use checksum::Sha256 as Id;
 
 pub use self::files::{Fault, Files, Kind};
 use self::index::Known;

@@ -48,18 +48,22 @@ macro_rules! script {
 
 /// The page with its styles, its script and the runbook. The runbook is included so that the links of the alarms work
 /// without internet access and describe this version.
-pub const HTML: &str = concat!(
-    include_str!("page/head.html"),
-    "<style>",
-    style!(),
-    "</style>\n",
-    include_str!("page/body.html"),
-    "<script id=\"runbook-source\" type=\"text/markdown\">",
-    include_str!("../../../docs/runbook.md"),
-    "</script>\n<script type=\"module\">",
-    script!(),
-    "</script>\n</body>\n</html>\n",
-);
+pub fn html(runbook: &str) -> String {
+    let head = concat!(
+        include_str!("page/head.html"),
+        "<style>",
+        style!(),
+        "</style>\n",
+        include_str!("page/body.html"),
+        "<script id=\"runbook-source\" type=\"text/markdown\">",
+    );
+    let tail = concat!(
+        "</script>\n<script type=\"module\">",
+        script!(),
+        "</script>\n</body>\n</html>\n",
+    );
+    [head, runbook, tail].concat()
+}
 
 /// The Content-Security-Policy: only the page's own script and styles, and requests to its own origin.
 pub static POLICY: LazyLock<String> = LazyLock::new(|| {
@@ -78,13 +82,14 @@ mod tests {
 
     use super::*;
 
-    const RUNBOOK: &str = include_str!("../../../docs/runbook.md");
+    static RUNBOOK: LazyLock<String> =
+        LazyLock::new(|| std::fs::read_to_string("../docs/runbook.md").unwrap());
+    static HTML: LazyLock<String> = LazyLock::new(|| html(&RUNBOOK));
 
     #[test]
     fn the_page_is_small_and_self_contained() {
         assert!(HTML.len() < 150_000, "{}", HTML.len());
-        let html = HTML.replace(RUNBOOK, "");
-        let html = html.replace("http://www.w3.org/2000/svg", "");
+        let html = html("").replace("http://www.w3.org/2000/svg", "");
         for foreign in ["http://", "https://", "src=", "@import", "url("] {
             assert!(!html.contains(foreign), "{foreign}");
         }
@@ -105,7 +110,7 @@ mod tests {
 
     #[test]
     fn no_included_text_opens_or_closes_a_script_element() {
-        for text in [RUNBOOK, script!()].map(str::to_lowercase) {
+        for text in [RUNBOOK.as_str(), script!()].map(str::to_lowercase) {
             assert!(!text.contains("<script") && !text.contains("</script"));
         }
     }

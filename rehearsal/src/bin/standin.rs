@@ -1,5 +1,5 @@
-//! The Qdrant stand-in as an executable; see [`rehearsal::standin`].
+//! The Qdrant stand-in as an executable; see [`standin`].
 
 fn main() -> std::process::ExitCode {
-    rehearsal::standin::main()
+    standin::main()
 }

@@ -46,6 +46,8 @@ pub(crate) struct Monitoring {
     pub read_only_key: Option<Secret>,
     /// Whether Qdrant accepts JWTs, and therefore the management API too.
     pub jwt_rbac: bool,
+    /// The Markdown that the status page includes.
+    pub runbook: &'static str,
     pub changes: ChangeLog,
     pub saved_points: SavedPoints,
     /// Hands remedies to the reconcile loop.
@@ -65,14 +67,14 @@ pub(crate) struct Monitoring {
 }
 
 /// Serves the status page, with a policy that restricts it to its own origin.
-pub(super) async fn page() -> Response {
+pub(super) async fn page(State(shared): State<Shared>) -> Response {
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, page::POLICY.as_str()),
         // The page can change with every deployment.
         (CACHE_CONTROL, "no-cache"),
     ];
-    (headers, page::HTML).into_response()
+    (headers, page::html(shared.backups.monitoring.runbook)).into_response()
 }
 
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {

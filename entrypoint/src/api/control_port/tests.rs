@@ -58,6 +58,7 @@ async fn start(
 /// State for the monitoring routes, with a control port on which no other task listens.
 pub(crate) fn watching(qdrant: &Client) -> Monitoring {
     Monitoring {
+        runbook: "# Runbook",
         read_only_key: Some(Secret::new("reader")),
         jwt_rbac: true,
         rescue_orders: tokio::sync::mpsc::channel(1).0,
@@ -263,7 +264,7 @@ async fn the_page_needs_no_key_and_contains_no_data() {
     let (base, board) = start(shared_status(), &["key"], TIMEOUT).await;
     board.send_modify(|board| board.status.service = "tenant-42".into());
     let (code, page) = get(format!("{base}/"), None).await;
-    assert_eq!((code, page.as_str()), (200, crate::api::page::HTML));
+    assert_eq!((code, page), (200, crate::api::page::html("# Runbook")));
     assert!(!page.contains("tenant-42"), "the name of the service");
 }
 

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
-use derive_more::Display;
+pub use checksum::{Malformed, Sha256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::time::{Civil, Utc};
@@ -14,14 +14,6 @@ use crate::time::{Civil, Utc};
 /// scheduled time, so the two cannot collide ([`crate::backup::schedule::Interval::by_hand`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackupId(Utc);
-
-/// A parse error. Its message names the expected format.
-#[derive(Clone, Debug, Display, PartialEq, Eq)]
-#[display("`{}` is not {wanted}", text.escape_debug())]
-pub struct Malformed {
-    text: String,
-    wanted: &'static str,
-}
 
 impl BackupId {
     /// The id of a backup planned for `time`.
@@ -73,72 +65,16 @@ impl FromStr for BackupId {
 #[serde(transparent)]
 pub struct CollectionIndex(pub u32);
 
-/// The SHA-256 hash of a file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sha256(pub [u8; 32]);
-
-impl fmt::Display for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+impl Serialize for BackupId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
     }
 }
 
-impl fmt::Debug for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sha256({self})")
+impl<'de> Deserialize<'de> for BackupId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        String::deserialize(from)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
-
-impl FromStr for Sha256 {
-    type Err = Malformed;
-
-    fn from_str(text: &str) -> Result<Self, Malformed> {
-        let malformed = || Malformed::new(text, "a SHA-256 of 64 lower-case hexadecimal digits");
-        let digit = |byte: u8| match byte {
-            b'0'..=b'9' => Some(byte - b'0'),
-            b'a'..=b'f' => Some(byte - b'a' + 10),
-            _ => None,
-        };
-        let digits: Option<Vec<u8>> = text.bytes().map(digit).collect();
-        let digits: [u8; 64] = digits
-            .and_then(|digits| digits.try_into().ok())
-            .ok_or_else(malformed)?;
-        let mut hash = [0; 32];
-        for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = pair.iter().fold(0, |byte, digit| byte << 4 | digit);
-        }
-        Ok(Self(hash))
-    }
-}
-
-impl Malformed {
-    fn new(text: &str, wanted: &'static str) -> Self {
-        Self {
-            text: text.to_owned(),
-            wanted,
-        }
-    }
-}
-
-impl core::error::Error for Malformed {}
-
-macro_rules! as_text {
-    ($name:ident) => {
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                to.collect_str(self)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                String::deserialize(from)?
-                    .parse()
-                    .map_err(de::Error::custom)
-            }
-        }
-    };
-}
-
-as_text!(BackupId);
-as_text!(Sha256);

@@ -9,12 +9,12 @@ use tokio::time::{Instant, timeout_at};
 use super::clocks::Ticks;
 use super::remote::{CommitReply, PointId, ReadRequest, Select, UpsertRequest};
 use super::{set_state, store};
-use crate::standin::client::{self, CallError};
-use crate::standin::error::ApiError;
-use crate::standin::log;
-use crate::standin::model::{Op, ReplicaState, Transfer};
-use crate::standin::node::{META_OP_WAIT, Node};
-use crate::standin::raft::message::Payload;
+use crate::client::{self, CallError};
+use crate::error::ApiError;
+use crate::log;
+use crate::model::{Op, ReplicaState, Transfer};
+use crate::node::{META_OP_WAIT, Node};
+use crate::raft::message::Payload;
 
 const TRIES: u64 = 3;
 const BATCH: usize = 1000;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::standin::aliases::AliasChange;
-use crate::standin::error::ApiError;
-use crate::standin::keys::ShardKey;
-use crate::standin::raft::message::ConfChange;
+use crate::aliases::AliasChange;
+use crate::error::ApiError;
+use crate::keys::ShardKey;
+use crate::raft::message::ConfChange;
 
 /// The state of a replica, using Qdrant's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

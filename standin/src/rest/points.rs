@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, timed};
-use crate::standin::data::remote::{PointId, ReadRequest, Select};
-use crate::standin::data::store::{deletion, id_of};
-use crate::standin::data::{read, read_local, write};
-use crate::standin::error::ApiError;
-use crate::standin::keys::Selector;
+use crate::data::remote::{PointId, ReadRequest, Select};
+use crate::data::store::{deletion, id_of};
+use crate::data::{read, read_local, write};
+use crate::error::ApiError;
+use crate::keys::Selector;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Wait {

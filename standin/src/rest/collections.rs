@@ -11,14 +11,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, Timeout, indexes, timed};
-use crate::standin::config;
-use crate::standin::data;
-use crate::standin::error::ApiError;
-use crate::standin::log;
-use crate::standin::model::{Collection, Op, ReplicaState};
-use crate::standin::node::{META_OP_WAIT, Node};
-use crate::standin::raft::message::Payload;
-use crate::standin::version;
+use crate::config;
+use crate::data;
+use crate::error::ApiError;
+use crate::log;
+use crate::model::{Collection, Op, ReplicaState};
+use crate::node::{META_OP_WAIT, Node};
+use crate::raft::message::Payload;
+use crate::version;
 
 pub(super) async fn list(State(api): State<Api>) -> Response {
     timed(async {

@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, Timeout, body, timed};
-use crate::standin::error::ApiError;
-use crate::standin::model::{Model, Op, Transfer, no_transfer};
-use crate::standin::raft::message::Payload;
+use crate::error::ApiError;
+use crate::model::{Model, Op, Transfer, no_transfer};
+use crate::raft::message::Payload;
 
 /// The body of `POST /collections/{name}/cluster`, which contains exactly one of these operations.
 #[derive(Debug, Deserialize)]

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, Timeout, timed};
-use crate::standin::error::ApiError;
-use crate::standin::model::Op;
-use crate::standin::node::{Inner, Stopped};
-use crate::standin::raft::message::{ConfChange, Payload};
+use crate::error::ApiError;
+use crate::model::Op;
+use crate::node::{Inner, Stopped};
+use crate::raft::message::{ConfChange, Payload};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Removal {

@@ -11,17 +11,17 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use entrypoint::store::sha256;
 use futures::stream;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sha2::Digest;
 
 use super::{Api, body, timed};
-use crate::standin::data::remote::{ReadRequest, Select};
-use crate::standin::data::snapshot;
-use crate::standin::error::ApiError;
-use crate::standin::model::{Op, ReplicaState};
-use crate::standin::raft::message::Payload;
+use crate::data::remote::{ReadRequest, Select};
+use crate::data::snapshot;
+use crate::error::ApiError;
+use crate::model::{Op, ReplicaState};
+use crate::raft::message::Payload;
 
 /// Timeout for downloading a snapshot.
 const DOWNLOAD: Duration = Duration::from_secs(600);
@@ -192,7 +192,7 @@ fn named(api: &Api, name: &str, shard_id: u32, file: &str) -> Result<Bytes, ApiE
 }
 
 fn verify(bytes: &[u8], checksum: Option<&str>) -> Result<(), ApiError> {
-    let got = sha256(bytes).to_string();
+    let got = checksum::Sha256(sha2::Sha256::digest(bytes).into()).to_string();
     match checksum {
         Some(wanted) if !got.eq_ignore_ascii_case(wanted) => Err(ApiError::bad_input(format!(
             "Snapshot checksum mismatch: expected {wanted}, got {got}"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::message::{ConfChange, Message, Payload};
 use super::{Conf, Raft, Role};
-use crate::standin::model::Op;
+use crate::model::Op;
 
 struct Net {
     peers: BTreeMap<u64, Raft>,

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::clocks::{Clocks, Ticks};
 use super::remote::{PointId, ReadReply, ReadRequest, Select};
-use crate::standin::disk::Disk;
-use crate::standin::error::ApiError;
+use crate::disk::Disk;
+use crate::error::ApiError;
 
 #[derive(Debug)]
 struct Shard {

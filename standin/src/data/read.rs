@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use super::remote::{PointId, ReadReply, ReadRequest, Select};
 use super::{read_local, store, write};
-use crate::standin::client;
-use crate::standin::error::ApiError;
-use crate::standin::keys::{Selector, ShardKey};
-use crate::standin::model::{Collection, ReplicaState};
-use crate::standin::node::Node;
+use crate::client;
+use crate::error::ApiError;
+use crate::keys::{Selector, ShardKey};
+use crate::model::{Collection, ReplicaState};
+use crate::node::Node;
 
 const CALL: Duration = Duration::from_secs(3);
 

@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, Timeout, body, timed};
-use crate::standin::aliases::AliasChange;
-use crate::standin::data;
-use crate::standin::model::Op;
-use crate::standin::node::META_OP_WAIT;
-use crate::standin::raft::message::Payload;
+use crate::aliases::AliasChange;
+use crate::data;
+use crate::model::Op;
+use crate::node::META_OP_WAIT;
+use crate::raft::message::Payload;
 
 #[derive(Debug, Deserialize)]
 struct Changes {

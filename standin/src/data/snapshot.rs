@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tar::{Archive, Builder, Header};
 
 use super::store;
-use crate::standin::error::ApiError;
+use crate::error::ApiError;
 
 /// The archive path of the file that holds the points. A real segment is a directory of binary files.
 const POINTS: &str = "segments/00000000-0000-4000-8000-000000000000/files/points.jsonl";

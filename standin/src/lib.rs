@@ -3,7 +3,7 @@
 //! is not Qdrant's, so it cannot join a real cluster.
 //!
 //! The stand-in must not be more forgiving than Qdrant: it must reject, lose and delay the same operations. The
-//! conformance suite (`tests/conformance.rs`) runs the same tests against it and the real binary.
+//! conformance suite (`rehearsal/tests/conformance.rs`) runs the same tests against it and the real binary.
 
 mod aliases;
 mod client;
@@ -34,10 +34,11 @@ use std::process::ExitCode;
 
 use settings::Command;
 
-use crate::tools::STANDIN_NAME;
+/// When invoked through a symlink with this name, the rehearsal's executable acts as the stand-in.
+pub const STANDIN_NAME: &str = "standin-qdrant";
 
 /// The version to report, taken from the program name: `standin-qdrant-1.18.3` acts as an older Qdrant.
-pub(crate) fn version_of(program: &Path) -> String {
+pub fn version_of(program: &Path) -> String {
     let name = program.file_name().and_then(|name| name.to_str());
     let named = name.and_then(|name| name.strip_prefix(STANDIN_NAME)?.strip_prefix('-'));
     format!("{}-standin", named.unwrap_or("1.19.0"))

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Api, Timeout, body, timed};
-use crate::standin::data;
-use crate::standin::error::ApiError;
-use crate::standin::keys::ShardKey;
-use crate::standin::model::{Collection, Model, Op, ReplicaState};
-use crate::standin::node::META_OP_WAIT;
-use crate::standin::raft::message::Payload;
+use crate::data;
+use crate::error::ApiError;
+use crate::keys::ShardKey;
+use crate::model::{Collection, Model, Op, ReplicaState};
+use crate::node::META_OP_WAIT;
+use crate::raft::message::Payload;
 
 #[derive(Debug, Deserialize)]
 struct Create {

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Api, body, timed};
-use crate::standin::data::read;
-use crate::standin::data::remote::PointId;
-use crate::standin::error::ApiError;
-use crate::standin::keys::Selector;
+use crate::data::read;
+use crate::data::remote::PointId;
+use crate::error::ApiError;
+use crate::keys::Selector;
 
 /// The body of a `points/query` request.
 #[derive(Debug, Deserialize)]

@@ -10,12 +10,12 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{Api, Timeout, body, timed};
-use crate::standin::data::{read, write};
-use crate::standin::error::ApiError;
-use crate::standin::indexes;
-use crate::standin::model::{Collection, Op};
-use crate::standin::node::Node;
-use crate::standin::raft::message::Payload;
+use crate::data::{read, write};
+use crate::error::ApiError;
+use crate::indexes;
+use crate::model::{Collection, Op};
+use crate::node::Node;
+use crate::raft::message::Payload;
 
 /// The `?wait=` query parameter.
 #[derive(Debug, Deserialize)]

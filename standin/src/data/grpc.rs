@@ -9,8 +9,8 @@ use super::clocks::Ticks;
 use super::protobuf::{Fields, bytes, number, varint};
 use super::remote::{PointId, ReadRequest, Select, UpsertRequest};
 use super::{read_local, store};
-use crate::standin::error::ApiError;
-use crate::standin::node::Node;
+use crate::error::ApiError;
+use crate::node::Node;
 
 /// Serves one internal gRPC call, and returns the encoded response message.
 pub(crate) async fn call(

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::standin::model::Op;
+use crate::model::Op;
 
 /// A Raft configuration change. Only one may be pending at a time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::standin::error::ApiError;
-use crate::standin::node::Node;
+use crate::error::ApiError;
+use crate::node::Node;
 
 /// The marker file of a shard that was not fully initialized (upstream shards/mod.rs).
 fn flag(node: &Node, collection: &str, shard_id: u32) -> PathBuf {
