@@ -64,6 +64,8 @@ mod retaining;
 mod sample;
 #[path = "backup/schedule.rs"]
 mod schedule;
+#[path = "backup/schedulers.rs"]
+mod schedulers;
 #[path = "backup/schema.rs"]
 mod schema;
 #[path = "backup/verifying.rs"]

@@ -184,7 +184,7 @@ impl Scene {
         };
         let collection = Collection {
             factor,
-            resharding: false,
+            busy_with: None,
             shards: [(ShardId(0), shard)].into(),
             transfers: Vec::new(),
         };

@@ -104,8 +104,10 @@ impl FinalBackup {
             begun == Created::Ours,
             "backup {backup} was already started by another task"
         );
-        self.shared_status
-            .send_modify(|shared_status| shared_status.status.backups.running = Some(backup));
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.backups.running = Some(backup);
+            shared_status.signals.backup.is_running = true;
+        });
         let made = self.finish(&run, &plan, failed).await;
         made.with_context(|| format!("backup {backup}"))
     }

@@ -190,16 +190,18 @@ impl Canary {
 
     /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
     async fn check_preconditions(&self) -> Result<(), CanaryPause> {
-        let (ending, filling) = {
-            let status = &self.shared_status.borrow().status;
+        let (ending, is_loading) = {
+            let SharedStatus {
+                status, signals, ..
+            } = &*self.shared_status.borrow();
             let ending = status.details.ending || status.shut.is_some();
-            (ending, !status.restore.filling.is_empty())
+            (ending, !signals.restore.loading.is_empty())
         };
         let mut input = match &*self.leadership.borrow() {
             None => CanaryInput::default(),
             Some(context) => CanaryInput {
                 leads: true,
-                restoring: context.restoring || filling,
+                restoring: context.restoring || is_loading,
                 ending,
                 silent: Some(unavailable_nodes(context)),
                 // Optimistic placeholders. The real values are fetched below, if the other checks pass.

@@ -91,23 +91,23 @@ impl Comparer {
                     .findings
                     .shared_status
                     .borrow()
-                    .status
+                    .signals
                     .controller
-                    .complete
+                    .is_fully_replicated
             {
                 self.divergence.interrupted(|_| true);
                 self.soon = RUNS_TO_DETECT;
                 return;
             }
-            let filling = self
+            let loading = self
                 .findings
                 .shared_status
                 .borrow()
-                .status
+                .signals
                 .restore
-                .filling
+                .loading
                 .clone();
-            if filling.iter().any(|filling| filling.0 == *name) {
+            if loading.iter().any(|loading| loading.0 == *name) {
                 // The collection is being restored, so its replicas are expected to differ.
                 let in_collection = |shard: &ShardRef| shard.collection.0 == *name;
                 self.divergence.interrupted(in_collection);

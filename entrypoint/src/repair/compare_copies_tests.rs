@@ -151,7 +151,9 @@ impl Fixture {
         let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
         let (shared_status, reader) =
             channel::channel(crate::api::control_port::tests::shared_status());
-        shared_status.send_modify(|shared_status| shared_status.status.controller.complete = true);
+        shared_status.send_modify(|shared_status| {
+            shared_status.signals.controller.is_fully_replicated = true
+        });
         let (sender, leadership) = channel::channel(Some(leader_context()));
         let mut comparer = Comparer::new(
             client,
@@ -188,9 +190,10 @@ impl Fixture {
     fn marks(&self) -> Vec<ComparedReplicas> {
         self.shared_status
             .borrow()
-            .status
-            .comparison
-            .lacks
+            .signals
+            .comparisons
+            .clone()
+            .drain()
             .values()
             .cloned()
             .collect()
@@ -308,8 +311,10 @@ async fn nothing_is_compared_while_a_repair_is_pending() {
     let mut fixture = Fixture::new(5).await;
     fixture.update(|mock| mock.ticks[2] = 4);
     let shared_status = fixture.comparer.findings.shared_status.clone();
-    shared_status.send_modify(|shared_status| shared_status.status.controller.complete = false);
+    shared_status
+        .send_modify(|shared_status| shared_status.signals.controller.is_fully_replicated = false);
     assert_eq!(fixture.compare_times(6).await, Value::Null);
-    shared_status.send_modify(|shared_status| shared_status.status.controller.complete = true);
+    shared_status
+        .send_modify(|shared_status| shared_status.signals.controller.is_fully_replicated = true);
     assert_ne!(fixture.compare_times(2).await, Value::Null);
 }

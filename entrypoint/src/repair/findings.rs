@@ -68,10 +68,7 @@ impl Findings {
     /// Reports to the controller which replicas of a shard are missing data, or that all are equal.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
         self.shared_status.send_if_modified(|shared_status| {
-            let queued = &mut shared_status.status.comparison.lacks;
-            if !marks.is_empty() {
-                queued.entry(shard.clone()).or_default().extend(marks);
-            }
+            shared_status.signals.comparisons.push(shard, marks);
             false
         });
     }
@@ -80,9 +77,7 @@ impl Findings {
     /// so far no longer counts.
     pub(super) fn suspect(&self, shard: &ShardRef) {
         self.shared_status.send_if_modified(|shared_status| {
-            if let Some(queued) = shared_status.status.comparison.lacks.get_mut(shard) {
-                queued.retain(|_, mark| mark.is_some());
-            }
+            shared_status.signals.comparisons.withdraw_equal(shard);
             false
         });
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);

@@ -44,9 +44,11 @@ use crate::events;
 use crate::log::chain;
 use crate::platform::discovery::Prober;
 use crate::qdrant::probe_commit;
+use crate::runtime::cluster::PlannedCluster;
 use crate::runtime::cluster::{count_copies, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
-use crate::runtime::status::{Cluster, ControllerStatus};
+use crate::runtime::signals::ControllerSignals;
+use crate::runtime::status::ControllerStatus;
 
 pub(crate) use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
@@ -310,7 +312,7 @@ impl Controller {
         self.findings
             .shared_status
             .send_if_modified(|shared_status| {
-                found = std::mem::take(&mut shared_status.status.comparison.lacks);
+                found = shared_status.signals.comparisons.drain();
                 false
             });
         let mut lineage = match self.lineage.take() {
@@ -351,29 +353,16 @@ impl Controller {
         Ok(view)
     }
 
-    /// Excludes the collection that is being restored from repairs, by flagging it as resharding. Its replicas are
-    /// either not Active yet or may still be empty.
     fn exclude_restoring(&self, view: &mut ClusterView) {
-        let filling = self
-            .findings
-            .shared_status
-            .borrow()
-            .status
-            .restore
-            .filling
-            .clone();
-        for name in filling {
-            if let Observed::Known(all) = &mut view.collections
-                && let Some(Observed::Known(collection)) = all.get_mut(&name)
-            {
-                collection.resharding = true;
-            }
+        let shared_status = self.findings.shared_status.borrow();
+        for name in &shared_status.signals.restore.loading {
+            view.mark_restoring(name);
         }
     }
 
     fn moves_before_loads(&self) -> bool {
         let shared_status = self.findings.shared_status.borrow();
-        shared_status.status.restore.moves_before_loads
+        shared_status.signals.restore.allows_moves
     }
 
     /// Records in `view` whether a backup depends on the current replicas.
@@ -382,8 +371,8 @@ impl Controller {
             .findings
             .shared_status
             .borrow()
-            .status
-            .backups
+            .signals
+            .backup
             .holds_replicas;
     }
 
@@ -444,7 +433,7 @@ impl Controller {
             );
             self.last_logged = summary;
         }
-        let cluster = Cluster {
+        let cluster = PlannedCluster {
             replicas: count_copies::count(&view),
             view,
             report: plan.report.clone(),
@@ -456,22 +445,30 @@ impl Controller {
         self.show(page, plan.actions.is_empty(), complete, Some(cluster));
     }
 
-    fn show(&self, page: serde_json::Value, idle: bool, complete: bool, cluster: Option<Cluster>) {
+    fn show(
+        &self,
+        page: serde_json::Value,
+        idle: bool,
+        complete: bool,
+        cluster: Option<PlannedCluster>,
+    ) {
         let concerns = self.concerns.alarms(&self.settings);
+        let cluster = cluster.map(Arc::new);
         self.findings.shared_status.send_modify(|shared_status| {
+            shared_status.signals.controller = ControllerSignals {
+                planned_at: Some(Instant::now()),
+                is_idle: idle,
+                is_fully_replicated: complete,
+                cluster: cluster.clone(),
+            };
             shared_status.status.controller.plan = page;
-            shared_status.status.controller.planned = Some(Instant::now());
-            shared_status.status.controller.idle = idle;
             shared_status.status.controller.complete = complete;
             shared_status.status.details.unready = None;
             shared_status.status.controller.concerns = concerns
                 .iter()
                 .map(|concern| Raised::new(concern.name(), concern))
                 .collect();
-            shared_status
-                .status
-                .controller
-                .record_view(cluster.map(Arc::new));
+            shared_status.status.controller.record_view(cluster);
         });
     }
 }
@@ -494,7 +491,8 @@ impl LeaderJob for Controller {
                 ..ControllerStatus::default()
             };
             shared_status.status.details.unready = None;
-            shared_status.status.comparison.lacks.clear();
+            shared_status.signals.controller = ControllerSignals::default();
+            shared_status.signals.comparisons.drain();
         });
     }
 }

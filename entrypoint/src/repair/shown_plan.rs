@@ -2,7 +2,7 @@
 
 use planner::repair::RepairPlan;
 use planner::repair::cluster_view::ServiceView;
-use planner::repair::guard::Refusal;
+use planner::repair::refusal::Refusal;
 use planner::repair::waiting::Waiting;
 use serde_json::{Value, json};
 

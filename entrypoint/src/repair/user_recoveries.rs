@@ -128,7 +128,10 @@ mod tests {
         for (transfers, by_user) in [("", true), (transfer, false)] {
             let mut later = cluster("");
             observed(&cluster(transfers)).await.mark(&mut later);
-            assert_eq!(later.collection(&"c".into()).unwrap().resharding, by_user);
+            assert_eq!(
+                later.collection(&"c".into()).unwrap().busy_with.is_some(),
+                by_user
+            );
         }
     }
 

@@ -1,7 +1,8 @@
-//! Shared infrastructure for the jobs: the leader-job driver, the status, the cluster view and the operator's pause.
+//! Shared infrastructure for the jobs: their driver, signals and status, the cluster view and the operator's pause.
 
 pub(crate) mod cluster;
 pub(crate) mod due;
 pub(crate) mod leader;
 pub(crate) mod pause;
+pub(crate) mod signals;
 pub(crate) mod status;

@@ -63,9 +63,12 @@ impl Task {
             && self.health.fault().is_none()
             && qdrant.commits != Some(false)
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
+        // The leader takes its assignments from its own node report, as the other tasks do.
+        let own = self.shared_status.borrow().status.report();
+        let own_order = own.details.verification.order.clone();
         let local_peer = {
             let zone = self.identity.zone.as_deref();
-            let mut details = self.shared_status.borrow().status.report().details;
+            let mut details = own.details;
             // The report is that of the previous iteration, in which Qdrant may not have run yet.
             details.health.unloaded = self.unloaded_replicas();
             crate::runtime::cluster::local_peer(
@@ -76,17 +79,10 @@ impl Task {
             )
         };
         let service = &self.settings.service;
-        let leads = healthy_leader.then(|| self.shared_status.borrow().status.backups.running);
+        let leads = healthy_leader.then_some(own.backup);
         let call = current_backup(leads, listed, seen, service, generation);
         let ordered = match leads {
-            Some(_) => self
-                .shared_status
-                .borrow()
-                .status
-                .details
-                .verification
-                .order
-                .clone(),
+            Some(_) => own_order,
             None => leader(listed, seen, service, generation)
                 .and_then(|leader| leader.details.verification.order.clone()),
         };

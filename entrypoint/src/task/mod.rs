@@ -212,6 +212,7 @@ impl Task {
             // Clear the Raft role: Qdrant is not observed while the disk is unreadable, so other tasks cannot trust it.
             (shared_status.status.is_voter, shared_status.status.role) = (None, None);
             shared_status.status.controller.complete = false;
+            shared_status.signals.controller.is_fully_replicated = false;
             shared_status.status.reason = "cannot read this task's disk".to_owned();
             shared_status.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
             shared_status.status.alarms = vec![alarm];

@@ -112,6 +112,7 @@ impl Task {
         };
         let state = status.state;
         let (shared_status, reader) = watch::channel(SharedStatus {
+            signals: Default::default(),
             status,
             last_progress: Instant::now(),
         });

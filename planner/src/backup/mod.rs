@@ -8,6 +8,7 @@
 //! | module | decides |
 //! |---|---|
 //! | [`schedule`], [`request`] | when a backup is due: on schedule or on request |
+//! | [`scheduler`] | which of the due backups starts |
 //! | [`create`] | which replica of each shard is read, and what the manifest contains |
 //! | [`verify`] | which backup is verified next, by which task, and what the results mean |
 //! | [`prune`] | which backups are kept, and why |
@@ -21,4 +22,5 @@ pub mod prune;
 pub mod request;
 pub mod restore;
 pub mod schedule;
+pub mod scheduler;
 pub mod verify;

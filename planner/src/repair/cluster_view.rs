@@ -130,13 +130,24 @@ pub struct Peer {
     pub details: NodeDetails,
 }
 
+/// An operation that changes a collection's replicas without the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CollectionOperation {
+    /// Qdrant changes the number of shards.
+    Resharding,
+    /// The entrypoint loads the replicas from a backup. They are not Active yet, or may still be empty.
+    Restore,
+    /// A user recovers the collection from one of Qdrant's snapshots.
+    SnapshotRecovery,
+}
+
 /// A collection's replica placement and transfers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collection {
     /// The replication factor in the collection's configuration.
     pub factor: u32,
-    /// The collection is being resharded or recovered from a snapshot, so the controller does not change it.
-    pub resharding: bool,
+    /// The operation during which the controller leaves the collection alone, if any.
+    pub busy_with: Option<CollectionOperation>,
     /// The shards, by id.
     pub shards: BTreeMap<ShardId, Shard>,
     /// All shard transfers in progress, including those that the controller did not start.
@@ -290,7 +301,18 @@ impl ClusterView {
     pub fn mark_recoveries(&mut self, name: &CollectionName, peer: PeerId, running: usize) {
         if let Some(collection) = self.collection_mut(name) {
             let incoming = collection.transfers.iter().filter(|it| it.to == peer);
-            collection.resharding |= running > incoming.count();
+            if running > incoming.count() {
+                collection
+                    .busy_with
+                    .get_or_insert(CollectionOperation::SnapshotRecovery);
+            }
+        }
+    }
+
+    /// Excludes a collection from repairs while it is being restored from a backup.
+    pub fn mark_restoring(&mut self, name: &CollectionName) {
+        if let Some(collection) = self.collection_mut(name) {
+            collection.busy_with = Some(CollectionOperation::Restore);
         }
     }
 

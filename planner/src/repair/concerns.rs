@@ -13,12 +13,13 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::guard::Refusal;
 use crate::repair::liveness::{DeathWitness, Liveness};
 use crate::repair::memory::ControllerMemory;
 use crate::repair::plan::RepairPlan;
+use crate::repair::refusal::Refusal;
+use crate::repair::room::Resource;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shortage::{Blocked, Resource, Shortage};
+use crate::repair::shortage::{Blocked, Shortage};
 use crate::repair::waiting::Waiting;
 
 /// The number of consecutive failures of an action that raises an alarm. With backoff, they take about ten minutes.
@@ -313,7 +314,7 @@ fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
         Waiting::Closed(_)
         | Waiting::NoRoom(_)
         | Waiting::Transfer { .. }
-        | Waiting::Resharding(_)
+        | Waiting::CollectionBusy(_)
         | Waiting::ZoneUnknown(_)
         | Waiting::LastCopies { .. }
         | Waiting::Replacement { .. }

@@ -40,7 +40,7 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
                     .filter(|other| is_eligible(*other))
                     .count()
             });
-            !collection.resharding && safe(collection.factor, others)
+            collection.busy_with.is_none() && safe(collection.factor, others)
         })
     });
     let voters = view.peers.values().filter(|member| member.voter).count();

@@ -16,7 +16,7 @@ use crate::repair::guard::blocks;
 use crate::repair::liveness::Liveness;
 use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::first_under_replicated;
+use crate::repair::under_replication::first_under_replicated;
 
 /// If a requested transfer is still not visible after this long, it must have failed between two observations, because
 /// Qdrant acknowledges a transfer only after applying it.

@@ -35,9 +35,10 @@
 
 use crate::repair::action::PlannedAction;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::guard::{self, Refusal};
+use crate::repair::guard;
 use crate::repair::memory::ControllerMemory;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::refusal::Refusal;
 use crate::repair::report::{ClusterReport, report};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::steps;

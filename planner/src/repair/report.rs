@@ -107,7 +107,7 @@ pub(crate) fn report(
             let most = zones.iter().map(|zone| of(zone)).max();
             report.crowded += usize::from(most > fewest.map(|fewest| fewest + 1));
             // A new shard created by resharding has no Active replica until resharding finishes.
-            if healthy == 0 && !collection.resharding {
+            if healthy == 0 && collection.busy_with.is_none() {
                 let name = ShardRef {
                     collection: name.clone(),
                     shard: *id,

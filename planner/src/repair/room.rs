@@ -9,11 +9,27 @@
 
 use std::collections::BTreeMap;
 
+use derive_more::Display;
+
 use crate::capacity::Level;
 use crate::ids::PeerId;
 use crate::repair::cluster_view::{ClusterView, Peer, Replica, Shard};
 use crate::repair::shard_health::ShardHealth;
-use crate::repair::shortage::Resource;
+
+/// What a replica occupies on a peer.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    /// Space on the storage disk.
+    #[display("disk space")]
+    Disk,
+    /// Memory, excluding the page cache.
+    #[display("memory")]
+    Memory,
+}
+
+impl Resource {
+    pub(crate) const ALL: [Self; 2] = [Self::Disk, Self::Memory];
+}
 
 /// The disk space and memory that replicas need, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

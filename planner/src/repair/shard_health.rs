@@ -6,10 +6,8 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{ShardRef, Zone};
 use crate::repair::cluster_view::{ClusterView, Peer, Replica, Shard};
-use crate::repair::facts::ClusterCounts;
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::waiting::MissingCopies;
 
 /// The peers that hold a shard, grouped by the health of their replica.
 #[derive(Debug, Default)]
@@ -86,36 +84,6 @@ fn unresponsive_for(view: &ClusterView, peer: PeerId) -> Duration {
         Some(Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }) => *lasted,
         _ => Duration::MAX,
     }
-}
-
-/// The first under-replicated shard that is not recorded as lost, or the first read error. Only Active replicas on
-/// eligible peers count, so one on a stopping task does not. Collections that are being resharded are skipped.
-pub(crate) fn first_under_replicated(
-    view: &ClusterView,
-    facts: &ClusterCounts<'_>,
-) -> Option<MissingCopies> {
-    if let Some((name, _)) = view.unknown() {
-        return Some(MissingCopies::Unread(name.cloned()));
-    }
-    for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
-        let wanted = desired_replicas(collection.factor, facts.eligible.len());
-        for (id, shard) in &collection.shards {
-            let is_eligible = |(peer, replica): &(&PeerId, &Replica)| {
-                replica.is_active() && facts.eligible.contains_key(*peer)
-            };
-            if shard.replicas.iter().filter(is_eligible).count() >= wanted {
-                continue;
-            }
-            let short = ShardRef {
-                collection: name.clone(),
-                shard: *id,
-            };
-            if !view.losses.contains(&short) {
-                return Some(MissingCopies::Shard(short));
-            }
-        }
-    }
-    None
 }
 
 /// A replication factor that only the number of peers limits.

@@ -7,22 +7,7 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::room::{Shortfall, Size};
-
-/// What a replica occupies on a peer.
-#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Resource {
-    /// Space on the storage disk.
-    #[display("disk space")]
-    Disk,
-    /// Memory, excluding the page cache.
-    #[display("memory")]
-    Memory,
-}
-
-impl Resource {
-    pub(crate) const ALL: [Self; 2] = [Self::Disk, Self::Memory];
-}
+use crate::repair::room::{Resource, Shortfall, Size};
 
 /// The work that waits for room.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::facts::remaining_holders;
+use crate::repair::room::Resource;
 use crate::repair::room::{Room, Size};
-use crate::repair::shortage::Resource;
 
 /// The limit of the margin, so that large disks are balanced too.
 const LARGEST_MARGIN: u64 = 2 << 30;

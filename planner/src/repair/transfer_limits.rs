@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{ClusterView, Peer, Shard, Transfer};
-use crate::repair::guard::{Refusal, transfer_refusal};
+use crate::repair::refusal::{Refusal, transfer_refusal};
 use crate::repair::room::Size;
 use crate::repair::settings::ControllerSettings;
 

@@ -7,18 +7,10 @@ use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef};
 use crate::records::Grant;
 use crate::repair::action::RepairAction;
-use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
+use crate::repair::refusal::Refusal;
 use crate::repair::shortage::Shortage;
-
-/// Why the cluster is not known to be fully replicated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MissingCopies {
-    /// A shard is under-replicated.
-    Shard(ShardRef),
-    /// A collection could not be read; `None` means the collection list.
-    Unread(Option<CollectionName>),
-}
+use crate::repair::under_replication::MissingCopies;
 
 /// A reason why the controller is holding back an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +52,7 @@ pub enum Waiting {
     /// A collection could not be read; `None` means the collection list.
     Unread(Option<CollectionName>, String),
     /// A collection is skipped because it is being restored or resharded.
-    Resharding(CollectionName),
+    CollectionBusy(CollectionName),
     /// A peer is hung or unreachable.
     Peer {
         /// The affected peer.
@@ -180,7 +172,7 @@ impl fmt::Display for Waiting {
                 write!(f, "collection {name} could not be read: {why}")
             }
             Self::Unread(None, why) => write!(f, "the collections could not be listed: {why}"),
-            Self::Resharding(name) => {
+            Self::CollectionBusy(name) => {
                 write!(
                     f,
                     "collection {name} is left alone while it is being restored or resharded"

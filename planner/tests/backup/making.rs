@@ -8,6 +8,7 @@ use planner::observed::Observed;
 use planner::records::backup::missing::{CheckedWhen, Missing, MissingReason};
 use planner::records::backup::read::{Record, read};
 use planner::records::backup::{BackupManifest, BackupPlan, PartOutcome, PartRecord, StoredFile};
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{ClusterView, ReplicaState};
 use serde_json::json;
 
@@ -214,7 +215,7 @@ fn a_collection_that_changed_is_not_complete() {
     assert_eq!(harmless.assemble().unwrap(), manifest());
 
     let mut scene = Scene::new();
-    collection(&mut scene.view, "articles").resharding = true;
+    collection(&mut scene.view, "articles").busy_with = Some(CollectionOperation::Resharding);
     assert_eq!(scene.lack(), of_all(MissingReason::Resharding));
     let mut scene = Scene::new();
     scene.described.remove(&name("articles"));

@@ -8,6 +8,7 @@ use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, ShardKey, Sharding};
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{ReplicaState, Shard, Transfer};
 use planner::repair::liveness::{DeathWitness, Liveness};
 use planner::repair::missing_writes::MissingData;
@@ -239,7 +240,8 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
         missing.why.clone()
     };
     assert_eq!(
-        lack(&|view, _| collection(view, "articles").resharding = true),
+        lack(&|view, _| collection(view, "articles").busy_with =
+            Some(CollectionOperation::Resharding)),
         MissingReason::Resharding
     );
     let unread = |why: &str| Observed::Unknown(why.to_owned());

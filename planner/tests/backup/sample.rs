@@ -90,7 +90,7 @@ pub fn cluster() -> ClusterView {
         let shards = (0..).map(ShardId).zip(shards.iter().map(|b| shard(*b)));
         Observed::Known(Collection {
             factor: 3,
-            resharding: false,
+            busy_with: None,
             shards: shards.collect(),
             transfers: Vec::new(),
         })

@@ -464,7 +464,7 @@ fn copies(at: &[u64]) -> Collections {
         factor: 1,
         shards: [(ShardId(0), shard)].into(),
         transfers: Vec::new(),
-        resharding: false,
+        busy_with: None,
     };
     let name = CollectionName("points".to_owned());
     Observed::Known([(name, Observed::Known(collection))].into())

@@ -7,13 +7,15 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::repair::clock_gaps::{ClockGaps, PERMANENT_AFTER};
 use planner::repair::cluster_view::ClusterView;
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::content::{
     Candidates, Confirmed, PointDigest, STABLE_READS, Tally, Values, agree,
     one_holder_of_each_value, vote, witnesses,
 };
-use planner::repair::guard::{Refusal, may_rewrite};
+use planner::repair::guard::may_rewrite;
 use planner::repair::lineage::Lineage;
 use planner::repair::missing_writes::{MissingData, Ticks};
+use planner::repair::refusal::Refusal;
 use planner::repair::saved_points::{is_expired, may_put_back};
 use proptest::prelude::*;
 
@@ -239,8 +241,8 @@ fn a_point_is_overwritten_only_on_a_marked_replica_that_independent_ones_outvote
             under_way(0, ONE, FOUR),
         ),
         (
-            |v| collection(v).resharding = true,
-            Refusal::Resharding(shard(0).collection),
+            |v| collection(v).busy_with = Some(CollectionOperation::Resharding),
+            Refusal::CollectionBusy(shard(0).collection),
         ),
     ];
     check(&view, |view| may(view, &[1, 1, 2], true), changes);

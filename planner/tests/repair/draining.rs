@@ -7,11 +7,12 @@ use planner::records::{
 };
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica, Shard};
-use planner::repair::guard::Refusal;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
+use planner::repair::room::Resource;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::shortage::{Blocked, Resource, Shortage};
+use planner::repair::shortage::{Blocked, Shortage};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -71,7 +72,7 @@ fn drain_peer_two(view: &ClusterView) -> Result<(), Refusal> {
 fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
     let changes: Vec<Change> = vec![
         (unread, dark()),
-        (resharding, Refusal::Resharding("c".into())),
+        (resharding, Refusal::CollectionBusy("c".into())),
         (
             |v| {
                 let way = transfer(0, ONE, FOUR, LONG);
@@ -286,7 +287,7 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
         },
         vec![
             (unread, dark()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (|v| hold(v, 0, FOUR, false), Refusal::Holds(FOUR, 1)),
             (
                 |v| {

@@ -9,11 +9,11 @@ use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::extra_copies::{self, ExtraReplicaCount, ExtraReplicas};
-use planner::repair::guard::Refusal;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{ComparedReplicas, MissingData};
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use super::guards::{
@@ -73,7 +73,7 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
                 Refusal::Stale(Duration::from_secs(3)),
             ),
             (unread, dark()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (|v| collection(v).factor = 3, Refusal::StillWanted(shard(0))),
             (|v| unhold(v, 0, ONE), Refusal::NotCompared(shard(0))),
             (|v| hold(v, 0, ONE, false), Refusal::NotWhole(shard(0))),

@@ -6,7 +6,7 @@ use planner::ids::PeerId;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::guard::Refusal;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{FOUR, LONG, ONE, THREE, TWO, check, good, hold, live, may, shard, unsure};

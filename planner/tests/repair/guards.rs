@@ -7,13 +7,15 @@ use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
 };
 use planner::repair::extra_copies::ExtraReplicaCount;
-use planner::repair::guard::{self, Refusal};
+use planner::repair::guard;
 use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use planner::repair::missing_writes::MissingData;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use crate::sim::GIB;
@@ -66,7 +68,7 @@ pub fn good() -> ClusterView {
     };
     let collection = Collection {
         factor: 2,
-        resharding: false,
+        busy_with: None,
         shards: [(ShardId(0), shard(true)), (ShardId(1), shard(false))].into(),
         transfers: Vec::new(),
     };
@@ -214,7 +216,7 @@ pub fn factor_not_reported() -> Refusal {
 }
 
 pub fn resharding(view: &mut ClusterView) {
-    collection(view).resharding = true;
+    collection(view).busy_with = Some(CollectionOperation::Resharding);
 }
 
 /// The refusals that apply to every kind of dead peer removal.
@@ -223,7 +225,7 @@ fn removal(peer: PeerId) -> Vec<Change> {
     vec![
         (unread, dark()),
         (unlistable, unlisted()),
-        (resharding, Refusal::Resharding("c".into())),
+        (resharding, Refusal::CollectionBusy("c".into())),
         (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
         (
             |v| live(v, THREE, Liveness::Hung { lasted: LONG }),
@@ -360,7 +362,7 @@ fn a_loss_is_recorded_when_it_is_final() {
         vec![
             (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
             (|v| hold(v, 1, TWO, true), Refusal::Answers(TWO)),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (|v| unhold(v, 1, THREE), Refusal::NotThere),
             (
                 |v| live(v, THREE, dead(Duration::ZERO)),
@@ -415,7 +417,7 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
         },
         vec![
             (unlistable, unlisted()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (|v| unhold(v, 0, THREE), Refusal::NotThere),
             (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
             (
@@ -531,7 +533,7 @@ fn replication_needs_a_healthy_source_and_an_eligible_target() {
         },
         vec![
             (unlistable, unlisted()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (busy, under_way(1, ONE, TWO)),
             (no_source, Refusal::Source(ONE)),
             (|v| hold(v, 0, ONE, false), Refusal::Source(ONE)),
@@ -592,7 +594,7 @@ fn a_move_needs_a_healthy_shard_and_must_not_worsen_the_zone_spread() {
         },
         vec![
             (unread, dark()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (busy, under_way(1, ONE, TWO)),
             (no_source, Refusal::Source(ONE)),
             (full, Refusal::NoRoom(FOUR)),
@@ -634,7 +636,7 @@ fn a_transfer_that_cannot_finish_is_aborted() {
         vec![
             (|v| collection(v).transfers.clear(), Refusal::NotThere),
             (|v| live(v, THREE, unsure()), Refusal::Healthy),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );
     live(&mut view, THREE, Liveness::Alive);
@@ -668,7 +670,7 @@ fn a_replication_factor_is_never_lowered() {
         vec![
             (|v| collection(v).factor = 3, Refusal::FactorReached),
             (remembered, factor_not_reported()),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (unlistable, unlisted()),
         ],
     );

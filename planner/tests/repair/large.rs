@@ -58,7 +58,7 @@ pub fn large() -> ClusterView {
     let mut collection = |shards: u32| {
         Observed::Known(Collection {
             factor: 3,
-            resharding: false,
+            busy_with: None,
             shards: (0..shards).map(|id| (ShardId(id), shard())).collect(),
             transfers: Vec::new(),
         })
@@ -158,7 +158,7 @@ pub fn scaled_out(collections: usize) -> ClusterView {
         };
         let collection = Collection {
             factor: 3,
-            resharding: false,
+            busy_with: None,
             shards: (0..2).map(shard).collect(),
             transfers: Vec::new(),
         };

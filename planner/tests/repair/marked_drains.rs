@@ -3,8 +3,8 @@
 use planner::names::ShardId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
-use planner::repair::guard::Refusal;
 use planner::repair::missing_writes::MissingData;
+use planner::repair::refusal::Refusal;
 
 use crate::guards::{
     Change, FOUR, ONE, THREE, TWO, check, collection, ends, hold, may, shard, unhold,

@@ -9,13 +9,13 @@ use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
-use planner::repair::guard::Refusal;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
     ComparedReplicas, MissingData, Ticks, behind, lacking, remember, short_of_points,
     without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{

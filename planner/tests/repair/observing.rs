@@ -7,6 +7,7 @@ use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus};
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
@@ -202,7 +203,9 @@ impl Sim {
         });
         Collection {
             factor: collection.factor,
-            resharding: collection.resharding,
+            busy_with: collection
+                .resharding
+                .then_some(CollectionOperation::Resharding),
             shards: shards.collect(),
             transfers: transfers.collect(),
         }

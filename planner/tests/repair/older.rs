@@ -5,9 +5,9 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::guard::Refusal;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::transfer_method::{TransferMethod, transfer_method};
 
@@ -119,7 +119,7 @@ fn no_other_transfer_is_restarted() {
             // If either Qdrant version is unknown, the target may be new enough for the snapshot.
             (|v| run(v, TWO, None), Refusal::Healthy),
             (|v| run(v, ONE, None), Refusal::Healthy),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );
 }

@@ -9,6 +9,7 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::{GrantKind, NodeDetails, NodeResources, NodeState};
 use planner::repair::action::RepairAction;
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
@@ -330,7 +331,7 @@ fn some_collection() -> impl Strategy<Value = Observed<Collection>> {
         let transfers = transfers.filter(|t| shards.contains_key(&t.shard) && t.from != t.to);
         Observed::Known(Collection {
             factor,
-            resharding,
+            busy_with: resharding.then_some(CollectionOperation::Resharding),
             transfers: transfers.collect(),
             shards,
         })
@@ -413,7 +414,11 @@ fn keep_healthy(view: &mut ClusterView) {
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");
     };
-    all.retain(|_, collection| collection.known().is_some_and(|entry| !entry.resharding));
+    all.retain(|_, collection| {
+        collection
+            .known()
+            .is_some_and(|entry| entry.busy_with.is_none())
+    });
     for entry in all.values_mut() {
         let Observed::Known(entry) = entry else {
             panic!("known");
@@ -533,7 +538,7 @@ pub fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32)
     });
     let entry = Collection {
         factor,
-        resharding: false,
+        busy_with: None,
         shards: (0..).map(ShardId).zip(shards).collect(),
         transfers: Vec::new(),
     };

@@ -4,10 +4,10 @@ use planner::ids::{PeerId, TaskId};
 use planner::records::{Grant, GrantKind};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::guard::Refusal;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{
@@ -46,7 +46,7 @@ fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
     let waits = || Refusal::NotWaiting(task());
     let changes: Vec<Change> = vec![
         (unread, dark()),
-        (resharding, Refusal::Resharding("c".into())),
+        (resharding, Refusal::CollectionBusy("c".into())),
         (
             |v| collection(v).transfers.push(transfer(0, ONE, TWO, LONG)),
             under_way(0, ONE, TWO),

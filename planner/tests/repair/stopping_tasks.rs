@@ -5,8 +5,8 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::guard::Refusal;
 use planner::repair::liveness::UnsureReason;
+use planner::repair::refusal::Refusal;
 
 use crate::guards::{
     Change, FOUR, LONG, ONE, TWO, check, collection, dark, ends, good, hold, live, may, resharding,
@@ -27,7 +27,7 @@ fn a_stopping_tasks_replica_is_dropped_when_an_eligible_peer_has_another() {
         &view,
         |view| may(view, drop.clone()),
         vec![
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
             (|v| ends(v, ONE), Refusal::LastCopy(shard(0))),
             (
                 |v| v.peers.get_mut(&ONE).unwrap().leaving = true,
@@ -101,7 +101,7 @@ fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
             (unread, dark()),
             (|v| ends(v, FOUR), Refusal::Target(FOUR)),
             (|v| live(v, ONE, unsure()), Refusal::Source(ONE)),
-            (resharding, Refusal::Resharding("c".into())),
+            (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );
 }
@@ -143,7 +143,7 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
     };
     let changes: Vec<Change> = vec![
         (unread, dark()),
-        (resharding, Refusal::Resharding("c".into())),
+        (resharding, Refusal::CollectionBusy("c".into())),
         (
             |v| {
                 let peer = v.peers[&FOUR].clone();

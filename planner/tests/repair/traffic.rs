@@ -6,10 +6,11 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Shard, Transfer};
-use planner::repair::guard::{Refusal, may_act};
+use planner::repair::guard::may_act;
 use planner::repair::liveness::{Liveness, UnsureReason};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use super::guards::{

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::guard::{Refusal, may_act};
+use planner::repair::guard::may_act;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
+use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{FOUR, ONE, THREE, TWO, collection, ends, good, hold, shard, transfer};
@@ -98,7 +99,7 @@ fn a_collection_is_left_alone_while_a_user_recovers_a_snapshot() {
     view.mark_recoveries(&"c".into(), TWO, 1);
     assert_eq!(ask(&view, &raise), Ok(()), "the transfer explains it");
     view.mark_recoveries(&"c".into(), ONE, 1);
-    assert_eq!(ask(&view, &raise), Err(Refusal::Resharding("c".into())));
+    assert_eq!(ask(&view, &raise), Err(Refusal::CollectionBusy("c".into())));
 }
 
 #[test]

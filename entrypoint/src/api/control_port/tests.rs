@@ -31,6 +31,7 @@ pub(crate) fn shared_status() -> SharedStatus {
         ..Status::starting("vectors", &"t".into(), address, "http://127.0.0.1:6335")
     };
     SharedStatus {
+        signals: Default::default(),
         status,
         last_progress: Instant::now(),
     }

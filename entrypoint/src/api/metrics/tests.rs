@@ -23,9 +23,10 @@ use planner::time::Utc;
 use super::*;
 use crate::api::control_port::tests::shared_status;
 use crate::platform::vitals::{Disk, Memory, Place};
+use crate::runtime::cluster::PlannedCluster;
 use crate::runtime::cluster::count_copies;
 use crate::runtime::status::Backup;
-use crate::runtime::status::{BackupSummary, Cluster, Raft, Status};
+use crate::runtime::status::{BackupSummary, Raft, Status};
 
 fn at(seconds: u64) -> Utc {
     Utc::from_unix(seconds).unwrap()
@@ -70,7 +71,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     };
     let collection = Collection {
         factor: 3,
-        resharding: false,
+        busy_with: None,
         shards: (0..shards).map(|id| (ShardId(id), shard.clone())).collect(),
         transfers: Vec::new(),
     };
@@ -92,7 +93,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     let mut others = view.peers.clone();
     others.remove(&view.local_peer);
     status.seen.peers = Some(Arc::new(others));
-    status.controller.record_view(Some(Arc::new(Cluster {
+    status.controller.record_view(Some(Arc::new(PlannedCluster {
         replicas: count_copies::count(&view),
         report: ClusterReport {
             collections_read: true,

@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use planner::capacity::scale_out;
 use planner::ids::PeerId;
 use planner::observed::Observed;
+use planner::repair::cluster_view::CollectionOperation::{Resharding, Restore, SnapshotRecovery};
 use planner::repair::cluster_view::{Collection, ReplicaState, Shard};
 use serde_json::{Value, json};
 
-use crate::runtime::status::Cluster;
+use crate::runtime::cluster::PlannedCluster;
 
 type Index = BTreeMap<PeerId, usize>;
 
 /// Encodes the cluster as JSON. `nodes` maps each peer to its index in the node list.
-pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
+pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
     let (view, report) = (&seen.view, &seen.report);
     let collections = match &view.collections {
         Observed::Unknown(why) => json!({ "unknown": why }),
@@ -46,7 +47,7 @@ pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
     })
 }
 
-fn collection(seen: &Cluster, name: &str, collection: &Collection, nodes: &Index) -> Value {
+fn collection(seen: &PlannedCluster, name: &str, collection: &Collection, nodes: &Index) -> Value {
     let place = |peer: &PeerId| nodes.get(peer);
     let lost = |id| {
         let mut losses = seen.view.losses.iter();
@@ -56,7 +57,8 @@ fn collection(seen: &Cluster, name: &str, collection: &Collection, nodes: &Index
     json!({
         "name": name,
         "factor": collection.factor,
-        "resharding": collection.resharding,
+        "resharding": collection.busy_with == Some(Resharding),
+        "restoring": matches!(collection.busy_with, Some(Restore | SnapshotRecovery)),
         "shards": shards.map(|(id, shard)| json!({
             "id": id,
             "key": shard.key,

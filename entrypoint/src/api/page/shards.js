@@ -61,7 +61,7 @@ function shardCell({ shard, replicas, degraded, served }, caption) {
  * @param {Collection} collection
  * @param {Overview} overview
  */
-function collectionRow({ name, unknown, factor = 0, shards = [], transfers = [], resharding }, { cluster, nodes }) {
+function collectionRow({ name, unknown, factor = 0, shards = [], transfers = [], resharding, restoring }, { cluster, nodes }) {
   if (unknown) {
     return { urgency: 1, make: () => div('collection', el('h3', null, name), soft(`status unavailable: ${unknown}`)) };
   }
@@ -72,6 +72,7 @@ function collectionRow({ name, unknown, factor = 0, shards = [], transfers = [],
     const facts = soft(
       `${plural(shards.length, 'shard')}, ${plural(factor, 'replica')} each`,
       resharding && ', being resharded',
+      restoring && ', being restored',
       degraded > 0 && `; ${degraded} under-replicated`,
     );
     const cells = health.map((shard) => shardCell(shard, caption));

@@ -70,6 +70,7 @@ interface Collection {
   unknown?: string;
   factor?: number;
   resharding?: boolean;
+  restoring?: boolean;
   shards?: Shard[];
   transfers?: { shard: number; from: number | null; to: number | null; moves: boolean }[];
 }

@@ -335,7 +335,7 @@ impl CollectionRestore<'_> {
         let files = self.source.entry.files.iter();
         let largest = files.map(|file| file.bytes).max().unwrap_or(0);
         let shared_status = self.context.shared_status.borrow();
-        let planned_from = shared_status.status.controller.cluster.as_deref();
+        let planned_from = shared_status.signals.controller.cluster.as_deref();
         self.resumed.is_none()
             && planned_from.is_some_and(|cluster| {
                 replicas::waits_for_moves(&cluster.view, largest, since_last_move)
@@ -359,7 +359,7 @@ struct RepairExemption<'a>(&'a channel::Sender<SharedStatus>, &'a CollectionName
 impl<'a> RepairExemption<'a> {
     fn new(shared_status: &'a channel::Sender<SharedStatus>, name: &'a CollectionName) -> Self {
         shared_status.send_if_modified(|shared_status| {
-            shared_status.status.restore.filling.insert(name.clone())
+            shared_status.signals.restore.loading.insert(name.clone())
         });
         Self(shared_status, name)
     }
@@ -368,6 +368,6 @@ impl<'a> RepairExemption<'a> {
 impl Drop for RepairExemption<'_> {
     fn drop(&mut self) {
         self.0
-            .send_if_modified(|shared_status| shared_status.status.restore.filling.remove(self.1));
+            .send_if_modified(|shared_status| shared_status.signals.restore.loading.remove(self.1));
     }
 }

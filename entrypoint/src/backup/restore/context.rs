@@ -229,13 +229,13 @@ impl RestoreContext {
 
     /// Whether the controller has computed a repair plan after `since`, and its latest plan is empty.
     pub(super) fn repair_is_idle_since(&self, since: Instant) -> bool {
-        let planned = self.shared_status.borrow().status.controller.planned;
+        let planned = self.shared_status.borrow().signals.controller.planned_at;
         planned.is_some_and(|planned| planned > since) && !self.repair_is_active()
     }
 
     /// Whether the latest repair plan has actions, or no plan exists yet.
     pub(super) fn repair_is_active(&self) -> bool {
-        !self.shared_status.borrow().status.controller.idle
+        !self.shared_status.borrow().signals.controller.is_idle
     }
 
     pub(super) async fn manifest(&self, backup: BackupId) -> StepResult<BackupManifest> {
@@ -310,7 +310,7 @@ impl RestoreContext {
     /// Tells the controller whether to rebalance during disaster recovery.
     pub(super) fn allow_moves(&self, allowed: bool) {
         self.shared_status.send_if_modified(|shared_status| {
-            let flag = &mut shared_status.status.restore.moves_before_loads;
+            let flag = &mut shared_status.signals.restore.allows_moves;
             std::mem::replace(flag, allowed) != allowed
         });
     }

@@ -10,6 +10,7 @@ use planner::backup::create::resume::{
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
+use planner::backup::scheduler::due_repetition;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupOrigin, BackupPlan, BackupScope, PartRecord};
@@ -42,13 +43,6 @@ pub(super) struct RunningBackup {
     pub(super) parts: Vec<PartRecord>,
 }
 
-/// The backup to plan next.
-pub(super) struct Wanted {
-    pub(super) backup: BackupId,
-    /// The request for a manual backup; `None` for a scheduled one.
-    pub(super) request: Option<BackupRequest>,
-}
-
 impl BackupScheduler {
     fn run(&self, cluster: &ClusterContext) -> BackupRun<'_> {
         BackupRun {
@@ -69,18 +63,18 @@ impl BackupScheduler {
     /// Plans and starts a backup. Returns whether the store may now hold a new plan.
     pub(super) async fn begin_backup(
         &mut self,
-        wanted: Wanted,
+        backup: BackupId,
+        request: Option<BackupRequest>,
         now: Utc,
         cluster: &ClusterContext,
         catalog: &BackupCatalog,
     ) -> Result<bool> {
-        let Wanted { backup, request } = wanted;
         self.hold_replicas().await;
         let mut view = self.survey(cluster).await?;
         let controller = self
             .shared_status
             .borrow()
-            .status
+            .signals
             .controller
             .cluster
             .clone();
@@ -149,13 +143,13 @@ impl BackupScheduler {
     /// visible in Qdrant. The hold ends with this iteration unless a backup is running by then.
     async fn hold_replicas(&self) {
         self.shared_status
-            .send_modify(|shared_status| shared_status.status.backups.holds_replicas = true);
+            .send_modify(|shared_status| shared_status.signals.backup.holds_replicas = true);
         let mut statuses = self.shared_status.subscribe();
-        let planned = statuses.borrow().status.controller.planned;
+        let planned = statuses.borrow().signals.controller.planned_at;
         // The controller publishes a plan, checks the hold, and sends its requests before it publishes the next plan.
         let requested = statuses.wait_for(|shared_status| {
-            let controller = &shared_status.status.controller;
-            planned.is_none() || controller.idle || controller.planned != planned
+            let controller = &shared_status.signals.controller;
+            planned.is_none() || controller.is_idle || controller.planned_at != planned
         });
         if tokio::time::timeout(CONTROLLER_TIMEOUT, requested)
             .await
@@ -166,19 +160,10 @@ impl BackupScheduler {
     }
 
     /// The repetition of a scheduled backup that lost a source, if one is due. It stays due until a plan is stored.
-    pub(super) fn due_repetition(&self, catalog: &BackupCatalog, now: Utc) -> Option<Wanted> {
-        let (failed, ended) = self.to_repeat?;
+    pub(super) fn due_repetition(&self, catalog: &BackupCatalog, now: Utc) -> Option<BackupId> {
+        let failed = self.to_repeat.map(|(backup, at)| (backup, at.elapsed()))?;
         let every = self.settings.kept.interval;
-        // Wait briefly, because other tasks may be about to stop too.
-        if ended.elapsed() < every.tolerance() / 4 || catalog.newest() > Some(failed) {
-            return None;
-        }
-        let latest = catalog.seen().iter().map(|seen| seen.id).max();
-        let backup = every.repetition(failed, latest, now)?;
-        Some(Wanted {
-            backup,
-            request: None,
-        })
+        due_repetition(every, failed, catalog.newest(), catalog.seen(), now)
     }
 
     /// Advances a running backup, and returns whether it has ended.

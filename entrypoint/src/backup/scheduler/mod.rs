@@ -17,8 +17,10 @@ use planner::backup::create::resume::FINISH_WITHIN;
 use planner::backup::prune::repository::is_backup_near;
 use planner::backup::prune::retention;
 use planner::backup::request::{BackupRequest, RequestDecision, RequestInput, decide_request};
-use planner::backup::restore::choose::unexplained_losses;
 use planner::backup::schedule::{BackupSchedule, DueBackup, HoldReason, ScheduleInput};
+use planner::backup::scheduler::{
+    BackupCandidates, BackupProblems, RequestedBackup, SchedulerStep, newest_complete,
+};
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -26,7 +28,7 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use self::create::{RunningBackup, Wanted};
+use self::create::RunningBackup;
 use self::failures::Failures;
 use super::announced_wait::AnnouncedWait;
 use super::catalog::{BackupCatalog, Reader};
@@ -42,14 +44,12 @@ use crate::log::chain;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{Due, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
+use crate::runtime::signals::BackupSignals;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedStatus};
 
 /// The bounds of the interval at which the scheduler checks the clock or a running backup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, a manual one is not
-/// skipped after a short time.
-const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The delay between attempts to write the repository's key file for a new backup password.
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
@@ -96,8 +96,8 @@ pub(crate) struct BackupScheduler {
     /// The number of scheduled backups missed since this task started.
     missed: u64,
     failures: Failures,
-    /// The alarm text for a wrong clock, an unreadable store, unrestored collections or blocked pruning.
-    warning: Option<String>,
+    /// The alarm messages for a wrong clock, an unreadable store, unrestored collections or blocked pruning.
+    warnings: Vec<String>,
     /// Whether the final backup is unlikely to finish within the stop timeout.
     final_backup_too_slow: bool,
     /// The number of consecutive backups that took longer than the time available for a final backup.
@@ -162,7 +162,7 @@ impl BackupScheduler {
             summary: None,
             missed,
             failures: Failures::default(),
-            warning: None,
+            warnings: Vec::new(),
             final_backup_too_slow: false,
             slow_backups: 0,
             password_tried: None,
@@ -202,7 +202,8 @@ impl BackupScheduler {
             }
         }
         let cluster = self.cluster_context(&mut state.qdrant).await?;
-        if let Some(RunningBackup { plan, .. }) = &self.running_backup {
+        if let Some(running_backup) = self.running_backup.take() {
+            let plan = &running_backup.plan;
             let token = plan.asked.as_ref().map(|asked| asked.token.clone());
             let input = RequestInput {
                 now,
@@ -213,19 +214,13 @@ impl BackupScheduler {
                 hold: None,
             };
             // Discard the reason why the request must wait: the running backup's own wait reason is more useful.
-            let _ = self.handle_request(stored_request.clone(), &input).await;
-        }
-        if let Some(running_backup) = self.running_backup.take() {
+            let _ = self.handle_request(stored_request, &input).await;
             let (running_backup, ended) = self.progress(&cluster, running_backup, now).await;
             match ended {
                 Ok(true) => state.catalog.invalidate(),
-                Ok(false) => self.running_backup = Some(running_backup),
-                Err(why) => {
-                    self.running_backup = Some(running_backup);
-                    return Err(why);
-                }
+                _ => self.running_backup = Some(running_backup),
             }
-            return Ok(());
+            return ended.map(drop);
         }
         if prunes {
             let requested = !matches!(stored_request, StoredRequest::Nothing);
@@ -244,20 +239,86 @@ impl BackupScheduler {
             return Ok(());
         }
         let off = paused.map(|_| HoldReason::Off);
-        let complete = |seen: &&KnownBackup| {
-            seen.contents()
-                .is_some_and(|contents| contents.is_complete())
-        };
-        let newest = catalog
-            .seen()
-            .iter()
-            .filter(complete)
-            .map(|seen| seen.id)
-            .max();
+        self.begin_due_backup(state, &cluster, stored_request, off, now)
+            .await
+    }
+
+    /// Plans the backup that is due, if any. `off` is set while the controller is paused.
+    async fn begin_due_backup(
+        &mut self,
+        state: &mut SchedulerState,
+        cluster: &ClusterContext,
+        stored_request: StoredRequest,
+        off: Option<HoldReason>,
+        now: Utc,
+    ) -> Result<()> {
         let hold = match off {
             Some(_) => off,
             None => self.is_empty(now).await?.then_some(HoldReason::Empty),
         };
+        let scheduled = self.check_schedule(state, hold, now);
+        let catalog = &state.catalog;
+        let mut manual = None;
+        if let DueBackup::NotYet { .. } = scheduled {
+            let input = RequestInput {
+                now,
+                interval: self.settings.kept.interval,
+                backups: catalog.asked(),
+                under_way: None,
+                clock: Some(scheduled.clone()),
+                hold: off,
+            };
+            manual = self.handle_request(stored_request, &input).await?;
+        }
+        let (requested, request) = manual.unzip();
+        let token = request.as_ref().map(|request| request.asked.token.clone());
+        let (unreadable, failure) = (catalog.unread(), state.last_plan_failure.as_ref());
+        let candidates = BackupCandidates {
+            scheduled: &scheduled,
+            requested: requested.map(|backup| RequestedBackup {
+                backup,
+                is_catalog_current: state.reloaded_for == token,
+                last_failure: failure.map(|(at, why)| (at.elapsed(), why.as_str())),
+            }),
+            repetition: self.due_repetition(catalog, now),
+            hold,
+            unreadable: unreadable.as_deref(),
+        };
+        let is_catalog_stale = match candidates.next_step() {
+            SchedulerStep::Idle => false,
+            SchedulerStep::Wait(why) => bail!("{why}"),
+            SchedulerStep::ReloadCatalog => {
+                state.reloaded_for = token;
+                true
+            }
+            SchedulerStep::BeginScheduled(backup) => {
+                self.begin_backup(backup, None, now, cluster, catalog)
+                    .await?
+            }
+            SchedulerStep::BeginRequested(backup) => {
+                let begun = self
+                    .begin_backup(backup, request, now, cluster, catalog)
+                    .await;
+                let failure = begun.as_ref().err();
+                state.last_plan_failure = failure.map(|why| (Instant::now(), format!("{why:#}")));
+                state.reloaded_for = None;
+                begun?
+            }
+        };
+        if is_catalog_stale {
+            state.catalog.invalidate();
+        }
+        Ok(())
+    }
+
+    /// Advances the schedule, and updates the summary and the warnings.
+    fn check_schedule(
+        &mut self,
+        state: &mut SchedulerState,
+        hold: Option<HoldReason>,
+        now: Utc,
+    ) -> DueBackup {
+        let catalog = &state.catalog;
         if hold == Some(HoldReason::Empty) {
             // No backup is due, and pruning only follows a backup.
             self.backup_progress.advance();
@@ -271,7 +332,7 @@ impl BackupScheduler {
         });
         self.missed = self.missed.saturating_add(tick.missed);
         self.summary = Some(BackupSummary {
-            newest,
+            newest: newest_complete(catalog.seen()),
             missed: self.missed,
             all: status::summary(catalog.seen()),
         });
@@ -283,75 +344,16 @@ impl BackupScheduler {
                 "Scheduled backups were missed"
             );
         }
-        let every = self.settings.kept.interval.length();
-        let unread = catalog.unread();
-        let unread_since = state.catalog.unread_since();
-        let long_unread = unread_since.is_some_and(|since| since.elapsed() > every);
-        let long_unread = unread.as_ref().filter(|_| long_unread);
-        self.warning = tick
-            .alarm
-            .map(|error| error.to_string())
-            .or_else(|| {
-                long_unread.map(|why| {
-                    format!("new backups are blocked while an existing backup is unreadable: {why}")
-                })
-            })
-            .or_else(|| state.left_out.clone())
-            .or_else(|| unaccounted(catalog.seen()))
-            .or_else(|| self.repository_pruning.stuck());
-        let wanted = match tick.verdict {
-            DueBackup::Due(backup) => Wanted {
-                backup,
-                request: None,
-            },
-            not_yet @ DueBackup::NotYet { .. } => {
-                let input = RequestInput {
-                    now,
-                    interval: self.settings.kept.interval,
-                    backups: catalog.asked(),
-                    under_way: None,
-                    clock: Some(not_yet),
-                    hold: off,
-                };
-                let mut wanted = self.handle_request(stored_request, &input).await?;
-                if wanted.is_none() && hold.is_none() && unread.is_none() {
-                    wanted = self.due_repetition(catalog, now);
-                }
-                match wanted {
-                    Some(wanted) => wanted,
-                    // An unreadable backup blocks all scheduled backups, so report it.
-                    None => return unread.map_or(Ok(()), |why| bail!(why)),
-                }
-            }
+        let unreadable = catalog.unread();
+        let unreadable_for = catalog.unread_since().map(|since| since.elapsed());
+        let problems = BackupProblems {
+            clock: tick.alarm,
+            unreadable: unreadable_for.zip(unreadable.as_deref()),
+            recovery_losses: state.left_out.clone(),
+            pruning: self.repository_pruning.stuck(),
         };
-        let Some(token) = wanted.request.as_ref().map(|r| r.asked.token.clone()) else {
-            if self.begin_backup(wanted, now, &cluster, catalog).await? {
-                state.catalog.invalidate();
-            }
-            return Ok(());
-        };
-        // A manual backup's ID depends on the existing backups, so reload the catalog just before planning it.
-        if state.reloaded_for.as_ref() != Some(&token) {
-            state.reloaded_for = Some(token);
-            state.catalog.invalidate();
-            return Ok(());
-        }
-        if let Some((at, why)) = &state.last_plan_failure
-            && at.elapsed() < REQUEST_RETRY_DELAY
-        {
-            bail!("{why}");
-        }
-        let begun = self.begin_backup(wanted, now, &cluster, catalog).await;
-        (state.reloaded_for, state.last_plan_failure) = (None, None);
-        match begun {
-            Ok(true) => state.catalog.invalidate(),
-            Ok(false) => {}
-            Err(why) => {
-                state.last_plan_failure = Some((Instant::now(), format!("{why:#}")));
-                return Err(why);
-            }
-        }
-        Ok(())
+        self.warnings = problems.messages(self.settings.kept.interval, catalog.seen());
+        tick.verdict
     }
 
     /// Writes the key file for a new password, regardless of backup format and interval. Runs in the background, so
@@ -392,7 +394,7 @@ impl BackupScheduler {
         let checked = self
             .shared_status
             .borrow()
-            .status
+            .signals
             .verification
             .checked_packs
             .clone();
@@ -455,17 +457,14 @@ impl BackupScheduler {
         &self,
         stored_request: StoredRequest,
         input: &RequestInput,
-    ) -> Result<Option<Wanted>> {
+    ) -> Result<Option<(BackupId, BackupRequest)>> {
         let request = match stored_request {
             StoredRequest::Nothing => return Ok(None),
             StoredRequest::Refused(why) => bail!(why),
             StoredRequest::Request(request) => request,
         };
         match decide_request(&request, input) {
-            RequestDecision::Due(backup) => Ok(Some(Wanted {
-                backup,
-                request: Some(request),
-            })),
+            RequestDecision::Due(backup) => Ok(Some((backup, request))),
             RequestDecision::Waits(why) => {
                 let by = &request.asked.by;
                 Err(anyhow!("the backup requested by {by} is waiting: {why:#}"))
@@ -529,26 +528,31 @@ impl BackupScheduler {
         let too_slow = self
             .final_backup_too_slow
             .then(|| FINAL_BACKUP_TOO_SLOW.to_owned());
-        let alarms = [self.failures.alarm(), self.warning.clone(), too_slow];
-        let alarms = alarms.into_iter().flatten();
+        let failures = self.failures.alarm().into_iter();
+        let alarms = failures.chain(self.warnings.clone()).chain(too_slow);
         let alarm = alarms.reduce(|one, other| format!("{one}; and {other}"));
-        let current = BackupStatus {
-            running: self
-                .running_backup
-                .as_ref()
-                .map(|running_backup| running_backup.plan.backup),
+        let signals = BackupSignals {
+            is_running: self.running_backup.is_some(),
             // A backup waits this long for its uploads. One that is stuck on the store must not block moves forever.
             holds_replicas: self
                 .running_backup
                 .as_ref()
                 .is_some_and(|running_backup| running_backup.since.elapsed() < FINISH_WITHIN / 2),
+        };
+        let current = BackupStatus {
+            running: self
+                .running_backup
+                .as_ref()
+                .map(|running_backup| running_backup.plan.backup),
             waits: self.wait_reason.text().unwrap_or_default().to_owned(),
             kept: self.summary.clone(),
             alarm,
             missed: self.missed,
         };
         self.shared_status.send_if_modified(|shared_status| {
-            let changed = shared_status.status.backups != current;
+            let changed =
+                shared_status.status.backups != current || shared_status.signals.backup != signals;
+            shared_status.signals.backup = signals;
             shared_status.status.backups = current;
             changed
         });
@@ -609,21 +613,9 @@ impl LeaderJob for BackupScheduler {
             missed: self.missed,
             ..BackupStatus::default()
         };
-        self.shared_status
-            .send_modify(|shared_status| shared_status.status.backups = status);
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.backups = status;
+            shared_status.signals.backup = BackupSignals::default();
+        });
     }
-}
-
-/// The alarm text for collections that disappeared from the backups without a recorded deletion.
-fn unaccounted(backups: &[KnownBackup]) -> Option<String> {
-    let names = unexplained_losses(backups);
-    let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
-             will not restore a newer backup automatically until you restore the data with \
-             `entrypoint restore --collection NAME --as NAME` or accept its loss with `entrypoint restore --accept-loss`",
-            names.join(", ")
-        )
-    })
 }

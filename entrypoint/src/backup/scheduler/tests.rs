@@ -64,9 +64,9 @@ async fn a_repetition_stays_due_if_planning_fails() {
         generation: failed.source.generation,
         qdrant: failed.source.qdrant,
     };
-    let wanted = scheduler.due_repetition(&catalog, now).unwrap();
+    let backup = scheduler.due_repetition(&catalog, now).unwrap();
     let begun = scheduler
-        .begin_backup(wanted, now, &cluster, &catalog)
+        .begin_backup(backup, None, now, &cluster, &catalog)
         .await;
     assert!(begun.is_err());
     assert!(scheduler.due_repetition(&catalog, now).is_some());
@@ -77,26 +77,23 @@ async fn replicas_are_held_before_planning_and_released_if_no_backup_starts() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
     let status = scheduler.shared_status.clone();
-    let held = || status.borrow().status.backups.holds_replicas;
+    let held = || status.borrow().signals.backup.holds_replicas;
     let source = sample::manifest().source;
     let cluster = ClusterContext {
         store: source.cluster,
         generation: source.generation,
         qdrant: source.qdrant,
     };
-    let wanted = Wanted {
-        backup: sample::manifest().backup,
-        request: None,
-    };
+    let backup = sample::manifest().backup;
     let (now, catalog) = (sample::manifest().ended, BackupCatalog::default());
     // The controller has published a plan with actions, and may be requesting a move.
     let planned = Instant::now();
-    status.send_modify(|it| it.status.controller.planned = Some(planned));
+    status.send_modify(|it| it.signals.controller.planned_at = Some(planned));
     {
-        let mut begun = pin!(scheduler.begin_backup(wanted, now, &cluster, &catalog));
+        let mut begun = pin!(scheduler.begin_backup(backup, None, now, &cluster, &catalog));
         assert!(begun.as_mut().now_or_never().is_none());
         assert!(held());
-        status.send_modify(|it| it.status.controller.planned = Some(planned + LONG));
+        status.send_modify(|it| it.signals.controller.planned_at = Some(planned + LONG));
         assert!(begun.now_or_never().unwrap().is_err());
     }
     scheduler.publish_status();

@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use planner::backup::verify::before_restore::test_due;
 use planner::backup::verify::plan::{
-    ReadFailures, VerifiableBackup, Verification, VerificationAges, VerificationOrder,
-    VerificationPace, VerificationProgress, choose_verifier, due_verification, last_by,
-    verification_ages,
+    ReadFailures, VerifiableBackup, Verification, VerificationOrder, VerificationPace,
+    choose_verifier, last_by, verification_ages,
+};
+use planner::backup::verify::scheduler::{
+    AssignmentState, VerificationChoice, VerificationState, VerificationStep, assignment_state,
+    covered_bytes, failure_alarm, retry_delay, timeout,
 };
 use planner::backup::verify::suspects::Suspects;
 use planner::backup::verify::test_restores::TestRestores;
@@ -35,13 +37,6 @@ use crate::runtime::status::{SharedStatus, VerificationStatus};
 /// The bounds of the interval at which a verification's progress is polled.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A verification is abandoned if the assigned task has not started it within this time.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum delay before retrying a test restore that blocks disaster recovery.
-const AWAITED_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The base timeout of a verification. The time needed to read its files at [`BYTES_PER_SECOND`] is added to it.
-const BASE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-const BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Schedules verifications while this node is the leader.
 pub(crate) struct VerificationScheduler {
@@ -90,12 +85,6 @@ struct Assignment {
     started: bool,
 }
 
-impl Assignment {
-    fn timeout(&self) -> Duration {
-        BASE_TIMEOUT + Duration::from_secs(self.bytes / BYTES_PER_SECOND)
-    }
-}
-
 impl VerificationScheduler {
     /// Creates the scheduler. `client` is the client for the local Qdrant.
     pub(crate) fn new(
@@ -137,20 +126,33 @@ impl VerificationScheduler {
             true => awaited(&self.client, &self.backup_store, &self.shared_status).await?,
             false => None,
         };
-        if leader.restoring && awaited.is_none() {
-            self.assignment = None;
-            bail!("backup verification is suspended while the cluster is being restored");
+        let state = VerificationState {
+            is_recovering: leader.restoring,
+            is_test_awaited: awaited.is_some(),
+            is_assigned: self.assignment.is_some(),
+            has_suspects: std::mem::take(&mut self.skips_pause),
+            is_backup_running: self.shared_status.borrow().signals.backup.is_running,
+            idle_for: self.idle_since.elapsed(),
+        };
+        match state.next_step(self.pace.between) {
+            VerificationStep::Suspend => {
+                self.assignment = None;
+                bail!("backup verification is suspended while the cluster is being restored")
+            }
+            VerificationStep::Follow => self.follow(&leader).await,
+            VerificationStep::Pause => Ok(()),
+            VerificationStep::WaitForBackup => {
+                bail!("backup verification is waiting for the running backup")
+            }
+            VerificationStep::Assign => self.assign_if_due(&leader, awaited).await,
         }
-        if self.assignment.is_some() {
-            return self.follow(&leader).await;
-        }
-        let skips_pause = std::mem::take(&mut self.skips_pause) || awaited.is_some();
-        if self.idle_since.elapsed() < self.pace.between && !skips_pause {
-            return Ok(());
-        }
-        if self.shared_status.borrow().status.backups.running.is_some() {
-            bail!("backup verification is waiting for the running backup");
-        }
+    }
+
+    async fn assign_if_due(
+        &mut self,
+        leader: &LeaderContext,
+        awaited: Option<Awaited>,
+    ) -> Result<()> {
         if restore_request::is_running(&self.client).await? {
             // The manual restore needs the memory and disk space that verification would use.
             bail!("backup verification is suspended while a manual restore is running");
@@ -176,37 +178,23 @@ impl VerificationScheduler {
             false => BTreeSet::new(),
         };
         self.suspects.observe(doubted, &listed, &backups);
-        let room = largest_room(&leader, &self.shared_status.borrow().status.details);
+        let room = largest_room(leader, &self.shared_status.borrow().status.details);
         let now = wall_clock()?;
         self.publish_status(&backups, &identity.running, room, now);
-        let retry_delay = match awaited {
-            None => self.pace.tried_again,
-            Some(_) => self.pace.tried_again.min(AWAITED_RETRY_DELAY),
-        };
+        let retry_delay = retry_delay(&self.pace, awaited.is_some());
         self.tried.retain(|_, at| at.elapsed() < retry_delay);
-        let mut tried: BTreeSet<_> = self.tried.keys().cloned().collect();
-        if awaited.is_none() {
-            tried.extend(
-                self.test_restores
-                    .waiting(&self.pace, &backups, &identity.running, now),
-            );
-        }
-        let next = |backups: &[VerifiableBackup]| match &awaited {
-            None => {
-                let suspects = self.suspects.unread(backups);
-                due_verification(
-                    &self.pace,
-                    backups,
-                    &suspects,
-                    &identity.running,
-                    now,
-                    room,
-                    &tried,
-                )
-            }
-            Some(Awaited { backup, running }) => test_due(backups, *backup, running, room, &tried),
+        let running = awaited.as_ref().map_or(&identity.running, |it| &it.running);
+        let choice = VerificationChoice {
+            pace: &self.pace,
+            awaited: awaited.as_ref().map(|awaited| awaited.backup),
+            qdrant_version: running,
+            suspects: &self.suspects,
+            test_restores: &self.test_restores,
+            postponed: self.tried.keys().cloned().collect(),
+            capacity: room,
+            now,
         };
-        let Some(work) = next(&backups) else {
+        let Some(work) = choice.among(&backups) else {
             if let Some(Awaited { backup, .. }) = awaited {
                 bail!(
                     "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
@@ -226,9 +214,19 @@ impl VerificationScheduler {
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
         let backups = self.backups.verifiable();
-        if next(&backups).as_ref() != Some(&work) {
+        if choice.among(&backups).as_ref() != Some(&work) {
             return Ok(());
         }
+        self.assign(work, &backups, running, now).await
+    }
+
+    async fn assign(
+        &mut self,
+        work: Verification,
+        backups: &[VerifiableBackup],
+        running: &str,
+        now: Utc,
+    ) -> Result<()> {
         let (_, generation) = cluster_view::place(&self.shared_status)?;
         let view = cluster_view::survey(
             &self.client,
@@ -237,11 +235,10 @@ impl VerificationScheduler {
             &generation,
         )
         .await?;
-        let bytes = bytes(&backups, &work);
+        let bytes = covered_bytes(backups, &work);
         let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
-        let running = awaited.map_or(identity.running, |awaited| awaited.running);
-        let last = last_by(&backups, &work);
-        let peer = choose_verifier(&view, needs, &running, &last, self.read_failures.avoided());
+        let last = last_by(backups, &work);
+        let peer = choose_verifier(&view, needs, running, &last, self.read_failures.avoided());
         let peer = peer.map_err(|why| anyhow!("{work} is postponed: {why:#}"))?;
         let order = VerificationOrder {
             work,
@@ -280,15 +277,14 @@ impl VerificationScheduler {
         };
         let Some(details) = details else {
             return self
-                .abandon("the assigned task is stopping or dead".to_owned(), true)
+                .abandon("the assigned task is stopping or dead", true)
                 .await;
         };
         let answer = details.verification.answer.as_ref();
         let answer = answer.filter(|answer| answer.order == assignment.order);
-        let progress = answer.map(|answer| answer.stands.clone());
-        let timeout = assignment.timeout();
-        match progress {
-            Some(VerificationProgress::Recorded) => {
+        let (reported, age) = (answer.map(|it| &it.stands), assignment.since.elapsed());
+        match assignment_state(reported, assignment.started, age, assignment.bytes) {
+            AssignmentState::Recorded => {
                 let backup = assignment.order.work.backup();
                 if matches!(assignment.order.work, Verification::Read { .. }) {
                     self.read_failures = ReadFailures::default();
@@ -310,31 +306,21 @@ impl VerificationScheduler {
                 );
                 Ok(())
             }
-            Some(VerificationProgress::Nothing(why)) => self.abandon(why, false).await,
-            Some(VerificationProgress::Working) if assignment.since.elapsed() <= timeout => {
+            AssignmentState::Pending => Ok(()),
+            AssignmentState::Running => {
                 assignment.started = true;
                 Ok(())
             }
-            Some(VerificationProgress::Working) => {
-                self.abandon("timed out".to_owned(), false).await
+            AssignmentState::Failed(why) => self.abandon(why, false).await,
+            AssignmentState::Ignored => {
+                let why = "the assigned task did not start the verification";
+                self.abandon(why, true).await
             }
-            None if assignment.started => {
-                self.abandon("the assigned task has restarted".to_owned(), false)
-                    .await
-            }
-            None if assignment.since.elapsed() > START_TIMEOUT => {
-                self.abandon(
-                    "the assigned task did not start the verification".to_owned(),
-                    true,
-                )
-                .await
-            }
-            None => Ok(()),
         }
     }
 
     /// Abandons a verification that ended without a complete result. It is retried after a delay.
-    async fn abandon(&mut self, why: String, unreachable: bool) -> Result<()> {
+    async fn abandon(&mut self, why: &str, unreachable: bool) -> Result<()> {
         let Some(assignment) = self.assignment.take() else {
             return Ok(());
         };
@@ -372,7 +358,7 @@ impl VerificationScheduler {
     /// Updates the task's status with how recently backups were verified, and with any verification alarms.
     fn publish_status(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
         let known = Some(verification_ages(backups, running));
-        let failure = alarm(backups, running);
+        let failure = failure_alarm(backups, running);
         let corrupt = self.suspects.alarm(backups).map(str::to_owned);
         self.test_restores.observe(backups, running, room, now);
         let overdue = self.test_restores.alarm(&self.pace, backups, now);
@@ -384,7 +370,7 @@ impl VerificationScheduler {
                 || status.verification.alarm != failure
                 || status.verification.attention != attention;
             status.verification.attention = attention;
-            status.verification.checked_packs = checked_packs;
+            shared_status.signals.verification.checked_packs = checked_packs;
             status.verification.ages = known;
             status.verification.alarm = failure;
             changed
@@ -429,7 +415,7 @@ impl LeaderJob for VerificationScheduler {
     fn due(&self) -> Vec<Due> {
         // Allow for one attempt without a result, and for the running attempt, which reports nothing until it ends.
         let retry = self.pace.between.saturating_add(self.pace.tried_again);
-        let attempt = self.assignment.as_ref().map(Assignment::timeout);
+        let attempt = self.assignment.as_ref().map(|it| timeout(it.bytes));
         let due = self.progress.due("the next verification");
         vec![due.every(retry).every(attempt.unwrap_or_default())]
     }
@@ -437,6 +423,7 @@ impl LeaderJob for VerificationScheduler {
     fn end(&mut self) {
         self.shared_status.send_modify(|shared_status| {
             shared_status.status.verification = VerificationStatus::default();
+            shared_status.signals.verification = Default::default();
             shared_status.status.details.verification.order = None;
         });
     }
@@ -456,31 +443,4 @@ fn largest_room(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
         true => ours.verification.room,
         false => others.max().unwrap_or(0),
     }
-}
-
-/// The total size of the files that a verification covers.
-fn bytes(backups: &[VerifiableBackup], work: &Verification) -> u64 {
-    let backup = backups.iter().find(|backup| backup.backup == work.backup());
-    let files = backup.into_iter().flat_map(|backup| &backup.files);
-    let of = files.filter(|file| match work {
-        Verification::Read { .. } => true,
-        Verification::Restore { index, shard, .. } => (file.index, file.shard) == (*index, *shard),
-    });
-    of.map(|file| file.bytes).sum()
-}
-
-/// Returns the alarm text if the newest checked backup failed verification.
-fn alarm(backups: &[VerifiableBackup], running: &str) -> Option<String> {
-    let checked = backups
-        .iter()
-        .filter(|backup| !backup.verifications.is_empty());
-    let newest = checked.max_by_key(|backup| backup.backup)?;
-    newest.is_bad(running).then(|| {
-        let VerificationAges { newest: good, .. } = verification_ages(backups, running);
-        let good = good.values().max();
-        let good = good.map_or("no backup is known to be good".to_owned(), |backup| {
-            format!("the newest verified backup is {backup}")
-        });
-        format!("backup {} failed verification; {good}", newest.backup)
-    })
 }

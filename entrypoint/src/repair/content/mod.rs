@@ -30,11 +30,12 @@ use super::compare_copies::{FEW, SOON, UNHURRIED};
 use super::saved_points::{SavedPoints, StoreOwner};
 use crate::config::RepairMode;
 use crate::platform::discovery::Prober;
+use crate::runtime::cluster::PlannedCluster;
 use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::{LeaderJob, Leadership};
-use crate::runtime::status::{Cluster, SharedStatus, Status};
+use crate::runtime::status::{SharedStatus, Status};
 
 /// The longest wait before a failed read is retried, or a new shard is noticed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -110,9 +111,9 @@ impl ContentVerifier {
     }
 
     /// The controller's latest view.
-    fn cluster(&self) -> Option<Arc<Cluster>> {
+    fn cluster(&self) -> Option<Arc<PlannedCluster>> {
         let shared_status = self.findings.shared_status.borrow();
-        shared_status.status.controller.cluster.clone()
+        shared_status.signals.controller.cluster.clone()
     }
 
     fn store_owner(&self) -> StoreOwner {
@@ -277,15 +278,16 @@ pub(super) fn name(id: &PointId) -> String {
 
 /// The shard's replicas, if the controller is not paused and has nothing to repair.
 fn comparable(shared_status: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
-    let cluster = shared_status.status.controller.cluster.as_ref()?;
-    let idle = shared_status.status.controller.complete && cluster.view.paused.is_none();
+    let cluster = shared_status.signals.controller.cluster.as_ref()?;
+    let idle =
+        shared_status.signals.controller.is_fully_replicated && cluster.view.paused.is_none();
     idle.then(|| active_replicas(&cluster.view, shard))?
 }
 
 /// The shard's replicas, if all are Active and none is being transferred or restored.
 fn active_replicas(view: &ClusterView, shard: &ShardRef) -> Option<Replicas> {
     let collection = view.collection(&shard.collection)?;
-    if collection.resharding
+    if collection.busy_with.is_some()
         || collection
             .transfers
             .iter()

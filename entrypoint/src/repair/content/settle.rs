@@ -178,7 +178,7 @@ async fn mark(reader: &Reader, target: PeerId) -> Result<()> {
     let (findings, shard) = (&reader.verifier.findings, &reader.shard);
     findings.mark(shard, [(target, Some(MissingData::Unclear))].into());
     let is_marked = |shared_status: &SharedStatus| {
-        let cluster = shared_status.status.controller.cluster.as_ref();
+        let cluster = shared_status.signals.controller.cluster.as_ref();
         let replica = cluster.and_then(|it| it.view.shard(shard)?.replicas.get(&target));
         replica.is_some_and(|replica| replica.missing_data.is_some())
     };

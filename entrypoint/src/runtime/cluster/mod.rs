@@ -9,11 +9,14 @@ pub(crate) mod settled_collections;
 mod transfer_progress;
 mod unchanged_cluster;
 
+use jiff::Timestamp;
 use planner::ids::TaskId;
 use planner::names::Zone;
 use planner::records::NodeDetails;
+use planner::repair::cluster_view::ClusterView;
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
+use planner::repair::report::ClusterReport;
 
 /// Describes the local node as a [`Peer`].
 pub(crate) fn local_peer(
@@ -31,4 +34,17 @@ pub(crate) fn local_peer(
         uri: uri.to_owned(),
         leaving: false,
     }
+}
+
+/// The view from which the controller made a repair plan.
+#[derive(Clone, Debug)]
+pub struct PlannedCluster {
+    /// All collections, shards and replicas.
+    pub view: ClusterView,
+    /// Summary counts derived from `view`.
+    pub report: ClusterReport,
+    /// The numbers of active and desired replicas.
+    pub replicas: count_copies::ReplicaCounts,
+    /// When the view was read.
+    pub at: Timestamp,
 }

@@ -10,6 +10,7 @@ use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::NodeDetails;
+use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
@@ -377,7 +378,9 @@ fn collection(
     });
     Collection {
         factor: params.replication_factor,
-        resharding: cluster.is_resharding(),
+        busy_with: cluster
+            .is_resharding()
+            .then_some(CollectionOperation::Resharding),
         transfers: transfers.collect(),
         shards,
     }

@@ -68,7 +68,7 @@ fn collection(settled: SettledCollection) -> Collection {
     });
     Collection {
         factor: settled.params.replication_factor,
-        resharding: false,
+        busy_with: None,
         transfers: Vec::new(),
         shards: shards.collect(),
     }

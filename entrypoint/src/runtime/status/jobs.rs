@@ -1,23 +1,19 @@
 //! The parts of the status that the jobs write, one per job. All are flattened into `/v1/status`, under their released
 //! field names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
 use planner::alarms::Raised;
 use planner::backup::verify::plan::VerificationAges;
-use planner::names::{CollectionName, ShardRef};
+use planner::names::ShardRef;
 use planner::records::backup::ids::BackupId;
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::missing_writes::ComparedReplicas;
-use planner::repair::report::ClusterReport;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Backup, Outcome};
-use crate::runtime::cluster::count_copies::ReplicaCounts;
+use crate::runtime::cluster::PlannedCluster;
 
 /// The part of the status that the controller writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -25,12 +21,6 @@ pub struct ControllerStatus {
     /// The body of `/v1/plan`.
     #[serde(default)]
     pub plan: Value,
-    /// When the repair plan was made.
-    #[serde(skip)]
-    pub planned: Option<Instant>,
-    /// Whether a repair plan exists and contains no actions.
-    #[serde(skip)]
-    pub idle: bool,
     /// Whether every shard has all its replicas.
     #[serde(rename = "whole", default)]
     pub complete: bool,
@@ -39,7 +29,7 @@ pub struct ControllerStatus {
     pub concerns: Vec<Raised>,
     /// The latest view of the cluster; `None` while this task is not the leader or cannot observe the cluster.
     #[serde(skip)]
-    pub cluster: Option<Arc<Cluster>>,
+    pub cluster: Option<Arc<PlannedCluster>>,
     #[serde(skip)]
     pub repair: Repair,
     /// When this task first saw that the cluster has shards to back up.
@@ -49,7 +39,7 @@ pub struct ControllerStatus {
 
 impl ControllerStatus {
     /// Records the controller's latest view; `None` if it could not observe the cluster.
-    pub fn record_view(&mut self, cluster: Option<Arc<Cluster>>) {
+    pub fn record_view(&mut self, cluster: Option<Arc<PlannedCluster>>) {
         // A view in which some collections could not be read updates neither `repair` nor `filled`.
         if let Some(observed) = cluster.as_deref()
             && observed.report.collections_read
@@ -74,9 +64,6 @@ pub struct ComparisonStatus {
     /// The shards whose replicas differed in repeated comparisons. These shards raise an alarm.
     #[serde(skip)]
     pub diverged: Vec<String>,
-    /// Results of replica comparisons that the controller has not processed yet.
-    #[serde(skip)]
-    pub lacks: BTreeMap<ShardRef, ComparedReplicas>,
     /// When each replicated shard was last fully compared or, if it never was, when this leader first saw the shard.
     #[serde(skip)]
     pub compared: BTreeMap<ShardRef, Instant>,
@@ -91,9 +78,6 @@ pub struct BackupStatus {
     /// The backup in progress. The node report announces it, so that the other tasks take part.
     #[serde(rename = "set", default)]
     pub running: Option<BackupId>,
-    /// Whether the controller must postpone optional moves, because a backup is being planned or is running.
-    #[serde(skip)]
-    pub holds_replicas: bool,
     /// What the running backup is waiting for, or why no backup is running.
     #[serde(rename = "sets", default)]
     pub waits: String,
@@ -117,12 +101,6 @@ pub struct RestoreStatus {
     /// The text of the `restore_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// The collections whose replicas the restore is loading. The controller does not repair them meanwhile.
-    #[serde(skip)]
-    pub filling: BTreeSet<CollectionName>,
-    /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
-    #[serde(skip)]
-    pub moves_before_loads: bool,
     /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
     pub progress: Option<(usize, usize)>,
@@ -149,10 +127,6 @@ pub struct VerificationStatus {
     /// The messages that backup verification contributes to the `backups_need_attention` alarm.
     #[serde(skip)]
     pub attention: Vec<String>,
-    /// The missing or corrupt restic pack files whose affected backups have already been identified. Pruning is
-    /// postponed while any other pack file may be damaged.
-    #[serde(skip)]
-    pub checked_packs: std::collections::BTreeSet<String>,
 }
 
 /// The part of the status that the canary writes.
@@ -164,19 +138,6 @@ pub struct CanaryStatus {
     /// Why the canary is being skipped, if it is.
     #[serde(skip)]
     pub rests: Option<String>,
-}
-
-/// The controller's latest view of the cluster.
-#[derive(Clone, Debug)]
-pub struct Cluster {
-    /// All collections, shards and replicas.
-    pub view: ClusterView,
-    /// Summary counts derived from `view`.
-    pub report: ClusterReport,
-    /// The numbers of active and desired replicas.
-    pub replicas: ReplicaCounts,
-    /// When the view was read.
-    pub at: Timestamp,
 }
 
 /// Tracks how long the cluster is under-replicated.

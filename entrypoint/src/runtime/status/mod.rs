@@ -23,10 +23,11 @@ pub(crate) use self::backups::{Backup, BackupBytes, summary};
 pub use self::canary::Outcome;
 pub(crate) use self::canary::{Step, StepName};
 pub(crate) use self::jobs::{
-    BackupStatus, BackupSummary, CanaryStatus, Cluster, ComparisonStatus, ControllerStatus,
-    RestoreStatus, VerificationStatus,
+    BackupStatus, BackupSummary, CanaryStatus, ComparisonStatus, ControllerStatus, RestoreStatus,
+    VerificationStatus,
 };
 use crate::platform::vitals::Vitals;
+use crate::runtime::signals::Signals;
 
 /// The body of `/v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -234,10 +235,11 @@ pub struct Peer {
     pub uri: String,
 }
 
-/// The shared status, and the time of the reconcile loop's last progress.
+/// What the reconcile loop, the jobs and the control port share.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedStatus {
     pub status: Status,
+    pub signals: Signals,
     /// When an iteration of the reconcile loop last started, or finished collecting its observations.
     pub last_progress: Instant,
 }

@@ -154,8 +154,10 @@ impl Task {
         let request_timeout = self.config.probe_timeout * 3;
         self.qdrant.start_closed_to_clients(request_timeout).await?;
         // Stop announcing a scheduled backup that was interrupted.
-        self.shared_status
-            .send_modify(|shared_status| shared_status.status.backups.running = None);
+        self.shared_status.send_modify(|shared_status| {
+            shared_status.status.backups.running = None;
+            shared_status.signals.backup.is_running = false;
+        });
         // Use a long timeout, because one timed-out request fails the backup.
         let client = self.qdrant.client().with_timeout(request_timeout * 3);
         let (calls, called) = CurrentWork::new();

@@ -259,7 +259,7 @@ fn unchanged(planned: &PlannedCollection, end: ClusterAtEnd<'_>) -> Result<(), M
         }
     };
     if let Some(collection) = end.view.collection(&planned.name)
-        && collection.resharding
+        && collection.busy_with.is_some()
     {
         return Err(MissingReason::Resharding);
     }

@@ -264,7 +264,9 @@ fn readable<'a>(
         }
     };
     let collection = match seen {
-        Observed::Known(collection) if collection.resharding => Err(MissingReason::Resharding),
+        Observed::Known(collection) if collection.busy_with.is_some() => {
+            Err(MissingReason::Resharding)
+        }
         Observed::Known(collection) => {
             let listed = collection.shards.keys().copied().collect();
             match shards(description) == Some(listed) {

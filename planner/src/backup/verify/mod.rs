@@ -5,6 +5,7 @@ pub(crate) mod findings;
 pub mod plan;
 pub mod room;
 pub mod samples;
+pub mod scheduler;
 pub mod scratch;
 pub mod suspects;
 pub mod test_restores;

@@ -3,8 +3,9 @@
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard, Transfer};
-use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
+use crate::repair::refusal::Refusal;
+use crate::repair::refusal::transfer_refusal;
 
 /// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is
 /// allowed to stop.
@@ -71,7 +72,9 @@ pub(super) fn readable<'a>(
     name: &CollectionName,
 ) -> Result<&'a Collection, Refusal> {
     match view.collection(name) {
-        Some(collection) if collection.resharding => Err(Refusal::Resharding(name.clone())),
+        Some(collection) if collection.busy_with.is_some() => {
+            Err(Refusal::CollectionBusy(name.clone()))
+        }
         Some(collection) => Ok(collection),
         None => Err(match view.unknown() {
             Some((None, why)) => Refusal::Unread(None, why.to_owned()),
@@ -88,17 +91,6 @@ pub(super) fn known_shard<'a>(
     shard: &ShardRef,
 ) -> Result<&'a Shard, Refusal> {
     collection.shards.get(&shard.shard).ok_or(Refusal::NotThere)
-}
-
-pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
-    Refusal::Transfer {
-        shard: ShardRef {
-            collection: name.clone(),
-            shard: transfer.shard,
-        },
-        from: transfer.from,
-        to: transfer.to,
-    }
 }
 
 /// The refusal to return when an action requires a dead peer, but this peer is not dead.

@@ -7,14 +7,14 @@ use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{
     ClusterView, Collection, ExtraReplicaCount, Peer, Replica, Shard, Transfer,
 };
-use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::{
-    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable,
-    remaining_after_drain, transfer_refusal,
+    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable, remaining_after_drain,
 };
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
 use crate::repair::liveness::Liveness;
+use crate::repair::refusal::Refusal;
+use crate::repair::refusal::transfer_refusal;
 use crate::repair::room::{Reserve, Room, Size};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{

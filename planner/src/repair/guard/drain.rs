@@ -6,13 +6,13 @@ use crate::names::ShardRef;
 use crate::records::{DrainOrder, DrainReason, Protection};
 use crate::repair::action::Purpose;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
-use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::transfer_refusal;
 use crate::repair::guard::fit::replicas_fit;
 use crate::repair::guard::orders::readable;
 use crate::repair::guard::peers::{has_no_replicas, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::placement::closest_fit;
+use crate::repair::refusal::Refusal;
+use crate::repair::refusal::transfer_refusal;
 use crate::repair::room::{Reserve, Rooms};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
@@ -45,8 +45,8 @@ pub(super) fn may_drain(
     }
     let eligible = view.peers.values().filter(|p| p.is_eligible()).count();
     for (name, collection) in view.known() {
-        if collection.resharding {
-            return Err(Refusal::Resharding(name.clone()));
+        if collection.busy_with.is_some() {
+            return Err(Refusal::CollectionBusy(name.clone()));
         }
         if let Some(transfer) = collection.transfers.first() {
             return Err(transfer_refusal(name, transfer));

@@ -5,13 +5,14 @@ use core::cmp::Reverse;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
-use crate::repair::guard::Refusal;
 use crate::repair::guard::drain::safe;
+use crate::repair::refusal::Refusal;
+use crate::repair::room::Resource;
 use crate::repair::room::{Reserve, Room, Rooms, Size};
 use crate::repair::shard_health::{
     ON_EVERY_PEER, desired_replicas, drain_factor, min_remaining_replicas,
 };
-use crate::repair::shortage::{Blocked, Resource, Shortages};
+use crate::repair::shortage::{Blocked, Shortages};
 
 /// Whether moving this replica to `to` would take the room that another replica of `from` needs, although all of them
 /// fit now. The first move that [`replicas_fit`] assumes never does, so a drain that was accepted can finish.

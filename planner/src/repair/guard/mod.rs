@@ -8,15 +8,12 @@ mod drain;
 mod fit;
 mod orders;
 mod peers;
-mod refusal;
 mod rewrite;
 
-pub use refusal::Refusal;
 pub use rewrite::may_rewrite;
 
 pub(crate) use checks::{
     has_healthy_replica, has_replacement_on, remaining_after_drain, replacement_peers,
-    transfer_refusal,
 };
 pub(crate) use copies::{away, should_abort};
 pub(crate) use drain::{blocks, obsolete_drain};
@@ -27,6 +24,7 @@ pub(crate) use peers::{is_permanently_lost, shards_on};
 use crate::observed::Observed;
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
+use crate::repair::refusal::Refusal;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::workload::Workload;
 

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use crate::ids::{PeerId, TaskId};
 use crate::records::{Grant, GrantKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
-use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::has_replacement_on;
 use crate::repair::guard::fit::replicas_fit;
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
+use crate::repair::refusal::Refusal;
 use crate::repair::room::Rooms;
 
 pub(super) fn may_grant(view: &ClusterView, rooms: &Rooms, grant: &Grant) -> Result<(), Refusal> {

@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::{
-    has_healthy_replica, known_shard, not_dead, readable, transfer_refusal,
-};
+use crate::repair::guard::checks::{has_healthy_replica, known_shard, not_dead, readable};
 use crate::repair::liveness::Liveness;
+use crate::repair::refusal::Refusal;
+use crate::repair::refusal::transfer_refusal;
 use crate::repair::settings::ControllerSettings;
 
 /// A voter may be removed without `force` if it is dead and holds no replicas. Every collection must have been read
@@ -203,8 +202,8 @@ pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Resu
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
     for (name, collection) in view.known() {
-        if collection.resharding {
-            return Err(Refusal::Resharding(name.clone()));
+        if collection.busy_with.is_some() {
+            return Err(Refusal::CollectionBusy(name.clone()));
         }
         let mut transfers = collection.transfers.iter();
         if let Some(transfer) = transfers.find(|t| t.from == peer || t.to == peer) {

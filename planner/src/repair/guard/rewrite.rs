@@ -1,12 +1,14 @@
 //! The precondition for overwriting individual points of an Active replica.
 
-use super::checks::{known_shard, readable, transfer_refusal};
-use super::{Refusal, changes_allowed};
+use super::changes_allowed;
+use super::checks::{known_shard, readable};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Replica};
 use crate::repair::content::{Values, vote};
 use crate::repair::lineage::Lineage;
+use crate::repair::refusal::Refusal;
+use crate::repair::refusal::transfer_refusal;
 
 /// Checks that points on `to` may be overwritten with the majority's values. Each of `points` comes with whether the
 /// store holds the value that it has on `to`.

@@ -9,7 +9,7 @@ use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{asks_for_quarantine, joins, may_quarantine, settled};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::first_under_replicated;
+use crate::repair::under_replication::first_under_replicated;
 use crate::repair::waiting::Waiting;
 
 /// Clears a task's permission to join, serve or quarantine its data once it is used, obsolete or expired.

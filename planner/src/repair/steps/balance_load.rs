@@ -34,7 +34,10 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
         builder,
         allowed: None,
     };
-    let all: Vec<_> = view.known().filter(|(_, c)| !c.resharding).collect();
+    let all: Vec<_> = view
+        .known()
+        .filter(|(_, c)| c.busy_with.is_none())
+        .collect();
     for entry in &all {
         let spread = balancer.builder.facts.spread.get(entry.0);
         if spread.and_then(|spread| spread.values().max()) > Some(&1) {

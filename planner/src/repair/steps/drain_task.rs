@@ -10,9 +10,10 @@ use crate::names::ShardRef;
 use crate::records::DrainOrder;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
-use crate::repair::guard::{Refusal, remaining_after_drain};
+use crate::repair::guard::remaining_after_drain;
 use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::refusal::Refusal;
 use crate::repair::room::{Reserve, Size};
 use crate::repair::shard_health::{
     ON_EVERY_PEER, ShardHealth, desired_replicas, drain_factor, min_remaining_replicas,

@@ -9,8 +9,9 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{Refusal, has_healthy_replica, is_permanently_lost};
+use crate::repair::guard::{has_healthy_replica, is_permanently_lost};
 use crate::repair::plan_builder::PlanBuilder;
+use crate::repair::refusal::Refusal;
 use crate::repair::waiting::Waiting;
 
 pub(crate) fn remove_dead_peers(builder: &mut PlanBuilder<'_>) -> bool {

@@ -62,7 +62,7 @@ fn each_degraded(
     mut what: impl FnMut(&mut PlanBuilder<'_>, &DegradedShard<'_>) -> bool,
 ) -> bool {
     let view = builder.view;
-    let quiet = |(_, collection): &(_, &Collection)| !collection.resharding;
+    let quiet = |(_, collection): &(_, &Collection)| collection.busy_with.is_none();
     let mut all = Vec::new();
     for (name, collection) in view.known().filter(quiet) {
         let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());

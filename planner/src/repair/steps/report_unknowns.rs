@@ -15,8 +15,8 @@ pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
                     Observed::Unknown(why) => {
                         builder.wait(Waiting::Unread(Some(name.clone()), why.clone()));
                     }
-                    Observed::Known(known) if known.resharding => {
-                        builder.wait(Waiting::Resharding(name.clone()));
+                    Observed::Known(known) if known.busy_with.is_some() => {
+                        builder.wait(Waiting::CollectionBusy(name.clone()));
                     }
                     Observed::Known(_) => {}
                 }

@@ -30,7 +30,7 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     zones.sort_unstable();
     zones.dedup();
     let mut allowed = None;
-    for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
+    for (name, collection) in view.known().filter(|(_, c)| c.busy_with.is_none()) {
         let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
         for (id, shard) in &collection.shards {
             let crowd = crowd(view, shard, None);

@@ -121,7 +121,7 @@ fn shards_of_custom_keys_are_shards_like_any_other() {
     );
     let ids: Vec<_> = parsed.shards.keys().copied().collect();
     assert_eq!(ids, [ShardId(3), ShardId(7)]);
-    assert!(!parsed.resharding);
+    assert!(parsed.busy_with.is_none());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn every_sign_of_resharding_counts() {
     let plain = r#"{"peer_id":1,"shard_count":1,"local_shards":[
             {"shard_id":0,"points_count":1,"state":"Active"}],
             "remote_shards":[],"shard_transfers":[]}"#;
-    assert!(!surveyed(plain).resharding);
+    assert!(surveyed(plain).busy_with.is_none());
     for sign in [
         plain.replace(r#""Active""#, r#""Resharding""#),
         plain.replace(r#""Active""#, r#""ReshardingScaleDown""#),
@@ -142,7 +142,7 @@ fn every_sign_of_resharding_counts() {
             r#""shard_transfers":[],"resharding_operations":[{"direction":"up"}]"#,
         ),
     ] {
-        assert!(surveyed(&sign).resharding, "{sign}");
+        assert!(surveyed(&sign).busy_with.is_some(), "{sign}");
     }
 }
 

@@ -6,6 +6,7 @@ use core::time::Duration;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Grant;
+use crate::repair::cluster_view::Transfer;
 use crate::repair::liveness::UnsureReason;
 use crate::repair::shortage::Shortage;
 
@@ -28,7 +29,7 @@ pub enum Refusal {
     /// A collection could not be read; `None` means the collection list.
     Unread(Option<CollectionName>, String),
     /// The collection is being restored or resharded.
-    Resharding(CollectionName),
+    CollectionBusy(CollectionName),
     /// The action would interfere with a transfer in progress.
     Transfer {
         /// The shard being transferred.
@@ -139,6 +140,17 @@ pub enum Refusal {
     },
 }
 
+pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
+    Refusal::Transfer {
+        shard: ShardRef {
+            collection: name.clone(),
+            shard: transfer.shard,
+        },
+        from: transfer.from,
+        to: transfer.to,
+    }
+}
+
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -154,7 +166,9 @@ impl fmt::Display for Refusal {
                 write!(f, "collection {name} could not be read: {why}")
             }
             Self::Unread(None, why) => write!(f, "the collections could not be listed: {why}"),
-            Self::Resharding(name) => write!(f, "collection {name} is being restored or resharded"),
+            Self::CollectionBusy(name) => {
+                write!(f, "collection {name} is being restored or resharded")
+            }
             Self::Transfer { shard, from, to } => {
                 write!(
                     f,

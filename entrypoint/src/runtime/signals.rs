@@ -1,0 +1,79 @@
+//! What the leader's jobs tell each other. Unlike the status, signals are never shown or sent.
+//!
+//! Each signal has one job that writes it, and that resets it when its term ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use planner::names::{CollectionName, ShardRef};
+use planner::repair::missing_writes::ComparedReplicas;
+
+use super::cluster::PlannedCluster;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Signals {
+    pub controller: ControllerSignals,
+    pub backup: BackupSignals,
+    pub restore: RestoreSignals,
+    pub verification: VerificationSignals,
+    pub comparisons: ComparisonQueue,
+}
+
+/// The controller's latest repair plan.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ControllerSignals {
+    pub planned_at: Option<Instant>,
+    /// A plan exists and contains no actions.
+    pub is_idle: bool,
+    /// Replicas are compared only while this holds.
+    pub is_fully_replicated: bool,
+    /// `None` while the controller cannot observe the cluster.
+    pub cluster: Option<Arc<PlannedCluster>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct BackupSignals {
+    /// No verification starts meanwhile.
+    pub is_running: bool,
+    /// The controller must postpone optional moves, because a backup is being planned or is running.
+    pub holds_replicas: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RestoreSignals {
+    /// The collections whose replicas are being loaded. They are neither repaired nor compared meanwhile.
+    pub loading: BTreeSet<CollectionName>,
+    /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
+    pub allows_moves: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VerificationSignals {
+    /// The missing or corrupt restic pack files whose affected backups have been identified. Pruning is postponed while
+    /// any other pack file may be damaged.
+    pub checked_packs: BTreeSet<String>,
+}
+
+/// The results of replica comparisons that the controller has yet to record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ComparisonQueue(BTreeMap<ShardRef, ComparedReplicas>);
+
+impl ComparisonQueue {
+    pub(crate) fn push(&mut self, shard: &ShardRef, replicas: ComparedReplicas) {
+        if !replicas.is_empty() {
+            self.0.entry(shard.clone()).or_default().extend(replicas);
+        }
+    }
+
+    /// Withdraws the results that found a replica of this shard complete.
+    pub(crate) fn withdraw_equal(&mut self, shard: &ShardRef) {
+        if let Some(queued) = self.0.get_mut(shard) {
+            queued.retain(|_, mark| mark.is_some());
+        }
+    }
+
+    pub(crate) fn drain(&mut self) -> BTreeMap<ShardRef, ComparedReplicas> {
+        std::mem::take(&mut self.0)
+    }
+}

@@ -1,0 +1,142 @@
+//! Chooses among the backups that could start, and words the scheduler's alarm.
+
+use core::time::Duration;
+
+use super::catalog::KnownBackup;
+use super::restore::choose::unexplained_losses;
+use super::schedule::{ClockError, DueBackup, HoldReason, Interval};
+use crate::records::backup::ids::BackupId;
+use crate::time::Utc;
+
+/// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, a manual one is not
+/// skipped after a short time.
+pub const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
+
+/// The backups that could start while none is running, most urgent first.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupCandidates<'a> {
+    /// The schedule's verdict.
+    pub scheduled: &'a DueBackup,
+    /// A manual backup that is due.
+    pub requested: Option<RequestedBackup<'a>>,
+    /// The result of [`due_repetition`].
+    pub repetition: Option<BackupId>,
+    /// Why backups are on hold, if they are.
+    pub hold: Option<HoldReason>,
+    /// The error, if any backup in the store cannot be read.
+    pub unreadable: Option<&'a str>,
+}
+
+/// A manual backup that is due.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedBackup<'a> {
+    /// Its ID, which depends on the existing backups.
+    pub backup: BackupId,
+    /// The catalog has been reloaded since the request was seen, or last failed.
+    pub is_catalog_current: bool,
+    /// How long ago planning it failed, and why.
+    pub last_failure: Option<(Duration, &'a str)>,
+}
+
+/// What the backup scheduler does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SchedulerStep<'a> {
+    /// Plan a scheduled backup, or its repetition.
+    BeginScheduled(BackupId),
+    /// Plan the manual backup.
+    BeginRequested(BackupId),
+    /// Reload the catalog for the manual backup.
+    ReloadCatalog,
+    /// Report this obstacle.
+    Wait(&'a str),
+    /// No backup is due.
+    Idle,
+}
+
+impl<'a> BackupCandidates<'a> {
+    /// Chooses the next step.
+    pub fn next_step(&self) -> SchedulerStep<'a> {
+        if let DueBackup::Due(backup) = self.scheduled {
+            return SchedulerStep::BeginScheduled(*backup);
+        }
+        if let Some(requested) = self.requested {
+            return match requested.last_failure {
+                _ if !requested.is_catalog_current => SchedulerStep::ReloadCatalog,
+                Some((age, why)) if age < REQUEST_RETRY_DELAY => SchedulerStep::Wait(why),
+                _ => SchedulerStep::BeginRequested(requested.backup),
+            };
+        }
+        match (self.unreadable, self.hold, self.repetition) {
+            (Some(why), ..) => SchedulerStep::Wait(why),
+            (None, None, Some(backup)) => SchedulerStep::BeginScheduled(backup),
+            _ => SchedulerStep::Idle,
+        }
+    }
+}
+
+/// The ID for repeating the scheduled backup that lost a source replica `age` ago, if that is due. `newest` is the
+/// newest scheduled or final backup.
+pub fn due_repetition(
+    interval: Interval,
+    (failed, age): (BackupId, Duration),
+    newest: Option<BackupId>,
+    backups: &[KnownBackup],
+    now: Utc,
+) -> Option<BackupId> {
+    // Wait briefly, because other tasks may be about to stop too.
+    if age < interval.tolerance() / 4 || newest > Some(failed) {
+        return None;
+    }
+    interval.repetition(failed, backups.iter().map(|backup| backup.id).max(), now)
+}
+
+/// The newest backup in which every collection is complete.
+pub fn newest_complete(backups: &[KnownBackup]) -> Option<BackupId> {
+    let is_complete = |backup: &&KnownBackup| backup.contents().is_some_and(|it| it.is_complete());
+    backups.iter().filter(is_complete).map(|it| it.id).max()
+}
+
+/// What may need an operator's attention, besides failed backups.
+#[derive(Clone, Debug, Default)]
+pub struct BackupProblems<'a> {
+    /// The clock contradicts the newest backup.
+    pub clock: Option<ClockError>,
+    /// For how long a backup has been unreadable, and why.
+    pub unreadable: Option<(Duration, &'a str)>,
+    /// What disaster recovery has lost.
+    pub recovery_losses: Option<String>,
+    /// Why the repository is not being pruned.
+    pub pruning: Option<String>,
+}
+
+impl BackupProblems<'_> {
+    /// The alarm message of every problem, so that none hides another.
+    pub fn messages(self, interval: Interval, backups: &[KnownBackup]) -> Vec<String> {
+        let unreadable = self.unreadable.filter(|(age, _)| *age > interval.length());
+        let all = [
+            self.clock.map(|error| error.to_string()),
+            unreadable.map(|(_, why)| {
+                format!("new backups are blocked while an existing backup is unreadable: {why}")
+            }),
+            // A collection that disaster recovery left out would be named twice.
+            self.recovery_losses
+                .or_else(|| vanished_collections(backups)),
+            self.pruning,
+        ];
+        all.into_iter().flatten().collect()
+    }
+}
+
+/// The alarm text for collections that disappeared from the backups without a recorded deletion.
+fn vanished_collections(backups: &[KnownBackup]) -> Option<String> {
+    let names = unexplained_losses(backups);
+    let names: Vec<_> = names.iter().map(ToString::to_string).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
+             will not restore a newer backup automatically until you restore the data with \
+             `entrypoint restore --collection NAME --as NAME` or accept its loss with `entrypoint restore --accept-loss`",
+            names.join(", ")
+        )
+    })
+}
