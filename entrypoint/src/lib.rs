@@ -15,6 +15,9 @@ pub mod api;
 
 mod task;
 
+pub mod restore;
+mod verify;
+
 pub mod backup;
 mod canary;
 mod membership;

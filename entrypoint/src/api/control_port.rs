@@ -34,15 +34,15 @@ use self::changes::{Caller, OwnerQuery};
 use self::limits::Rates;
 pub(crate) use self::overview_routes::Monitoring;
 pub(crate) use self::rescue_routes::{RescueOutcome, RescueRequest};
-use crate::backup::RestoreSources;
 use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
-use crate::backup::restore::loader::ReplicaLoader;
-use crate::backup::restore_request::RestoreRequests;
-use crate::backup::serve_file::FileServer;
 use crate::config::Secret;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
 use crate::platform::tls::{Port, Tls};
+use crate::restore::loader::ReplicaLoader;
+use crate::restore::request::RestoreRequests;
+use crate::restore::serve_file::FileServer;
+use crate::restore::sources::RestoreSources;
 use crate::runtime::status::SharedStatus;
 
 /// State shared by all handlers. The router clones it several times for each request, health checks included.

@@ -6,7 +6,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry, VerificationLevel};
 
 use super::archive::Verifier;
-use super::verify::throttle::ReadThrottle;
+use super::throttle::ReadThrottle;
 use super::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;

@@ -14,9 +14,7 @@
 //! | [`worker`] | backs up the shards that a plan assigns to this task |
 //! | [`scheduler`] | on the leader: starts backups when they are due, and tracks them |
 //! | [`final_backup`] | the final backup before the whole cluster stops |
-//! | [`restore`] | on the leader: disaster recovery and manual restores |
-//! | [`restore_request`] | restore requests, stored in Qdrant's cluster metadata |
-//! | `foreign_data` | finds data that disaster recovery did not create |
+//! | [`restore_records`] | what backups must know about a restore |
 //! | [`request`] | backup requests, stored in Qdrant's cluster metadata |
 //! | `announced_wait` | rate-limits log messages about waiting |
 //! | [`run`] | runs one backup from plan to manifest, for the scheduler and the final backup |
@@ -27,12 +25,10 @@
 //! | `repository` | the restic repository in the store, which holds the shards if enabled |
 //! | `increment` | builds a full snapshot in the repository from a shard's changes |
 //! | `repository_snapshots` | keeps one restic snapshot per backup; unreferenced data is pruned |
-//! | [`serve_file`] | serves backup files to the local Qdrant through the control port |
-//! | `other_store` | another cluster's store, opened read-only for a restore |
-//! | [`serve_other_store`] | serves files from that store to the local Qdrant |
-//! | [`verify`] | verification: rereads files and test-restores them into a temporary Qdrant |
 //! | `sample_points` | samples points of a shard to compare with a test restore |
 //! | [`check_files`] | checks the files of a backup against its manifest |
+//! | [`throttle`] | limits how fast those files are read |
+//! | `doubted_packs` | which packs of the repository are missing or corrupt |
 //! | [`inventory`] | lists, describes and verifies backups for the commands and the control port |
 //! | [`pin`] | protects a backup from deletion |
 
@@ -48,25 +44,21 @@ pub(crate) mod inventory;
 pub(crate) mod pin;
 pub(crate) mod prune;
 pub(crate) mod request;
-pub(crate) mod restore;
-pub mod restore_request;
+pub(crate) mod restore_records;
 pub(crate) mod run;
 pub(crate) mod scheduler;
-pub(crate) mod serve_file;
-pub(crate) mod serve_other_store;
 pub(crate) mod store;
-pub(crate) mod verify;
+pub(crate) mod throttle;
 pub(crate) mod worker;
 
 mod announced_wait;
 mod cluster_settings;
 mod cluster_view;
 mod describe_collection;
-mod foreign_data;
+mod doubted_packs;
 mod idle;
 mod increment;
 mod left_out;
-mod other_store;
 mod prune_repository;
 mod record_blobs;
 mod repository;
@@ -85,7 +77,6 @@ use planner::time::Utc;
 pub(crate) use self::error::{BackupStoreError, FileError};
 pub(crate) use self::file::FileReader;
 pub use self::increment::LocalShard;
-pub(crate) use self::other_store::RestoreSources;
 pub use self::repository::BackupRepository;
 pub(crate) use self::store::BackupStore;
 pub use ::repository::OPEN;

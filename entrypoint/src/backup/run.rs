@@ -29,7 +29,7 @@ use qdrant_api::Client;
 use super::catalog::BackupCatalog;
 use super::cluster_settings::ClusterSettings;
 use super::describe_collection::api_key;
-use super::{BackupStore, BackupStoreError, restore_request};
+use super::{BackupStore, BackupStoreError, restore_records};
 use crate::events;
 use crate::log::chain;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
@@ -235,7 +235,7 @@ impl BackupRun<'_> {
                 chain(&error)
             ),
         }
-        let unfinished = restore_request::unfinished(self.client, described).await;
+        let unfinished = restore_records::unfinished(self.client, described).await;
         for (name, _) in view
             .known()
             .filter(|(_, collection)| !collection.transfers.is_empty())
@@ -258,7 +258,7 @@ impl BackupRun<'_> {
             .filter(|name| !unfinished.contains(*name))
             .cloned()
             .collect();
-        let accepted = restore_request::accepted(self.client, &source.generation).await;
+        let accepted = restore_records::accepted(self.client, &source.generation).await;
         BackupOrder {
             backup,
             origin: BackupOrigin::Clock,

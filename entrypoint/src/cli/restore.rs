@@ -10,7 +10,7 @@ use super::args::{BackupOrLatest, Restore};
 use super::control_port::{CATALOG, COMMIT, ControlPort, parse};
 use super::output::{outln, print_json};
 use super::{print_done, restore_wait, user};
-use crate::backup::restore_request::{Answer, Ask, CallOff, DeletedCollection, Taken};
+use crate::restore::request::{Answer, Ask, CallOff, DeletedCollection, Taken};
 
 pub(super) const ROUTE: &str = "/v1/restores";
 

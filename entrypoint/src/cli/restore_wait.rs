@@ -14,7 +14,7 @@ use planner::records::{
 use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
 use super::progress::Progress;
 use super::restore::ROUTE;
-use crate::backup::restore_request::{RestoreReport, Taken};
+use crate::restore::request::{RestoreReport, Taken};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the leader's answers must lack the restore's record before that is accepted.

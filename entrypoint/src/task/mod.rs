@@ -35,7 +35,6 @@ use tokio_util::task::AbortOnDropHandle;
 use self::observe::Wanted;
 use crate::backup::current_work::CurrentWork;
 use crate::backup::store::BackupStore;
-use crate::backup::verify::Verification;
 use crate::config::Config;
 use crate::events;
 use crate::membership::act::ActionRunner;
@@ -51,6 +50,7 @@ use crate::repair::PeerWatch;
 use crate::runtime::leader::{JobDriver, LeaderContext};
 use crate::runtime::status::SharedStatus;
 use crate::store::records::StoreRecords;
+use crate::verify::Verification;
 
 /// In a stable cluster, the leader reads the member records from the store at this interval, counted in reconcile
 /// iterations.
@@ -79,7 +79,7 @@ pub(crate) struct TaskParts {
     pub wakefulness: Wakefulness,
     pub backup_store: BackupStore,
     /// The stores that a restore can read.
-    pub restore_sources: crate::backup::RestoreSources,
+    pub restore_sources: crate::restore::sources::RestoreSources,
     pub saved_points: crate::repair::saved_points::SavedPoints,
     pub rescue_orders: mpsc::Receiver<RescueOrder>,
 }

@@ -11,18 +11,18 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::backup::current_work::CurrentWork;
-use crate::backup::restore::Restorer;
 use crate::backup::retention_settings;
 use crate::backup::scheduler::{self, BackupScheduler};
-use crate::backup::verify::{self};
 use crate::backup::worker::BackupWorker;
 use crate::canary::Canary;
 use crate::platform::vitals::{ClientPressure, Sampler};
 use crate::repair::content::ContentVerifier;
 use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
+use crate::restore::Restorer;
 use crate::runtime::leader::JobDriver;
 use crate::runtime::status::{SharedStatus, Status};
 use crate::task::decision_log;
+use crate::verify;
 
 use super::planner_settings::{controller_settings, settings};
 use super::{BackupHandles, Task, TaskParts};

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 /// The layers, highest first. Modules in the same layer must not import each other.
-const LAYERS: [&[&str]; 11] = [
+const LAYERS: [&[&str]; 12] = [
     &["run"],
     &["cli"],
     &["api"],
     &["task"],
+    &["restore", "verify"],
     &["membership", "repair", "backup", "canary"],
     &["runtime"],
     &["qdrant"],

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use entrypoint::backup::restore_request::Ask;
+use entrypoint::restore::request::Ask;
 use planner::records::{MARK, RestoreJob, RestoreJobState};
 
 use super::prelude::*;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use entrypoint::backup::restore_request::Ask;
+use entrypoint::restore::request::Ask;
 
 use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};

@@ -8,7 +8,7 @@ use super::repairing::COLLECTION;
 use super::restore_beside::{
     BESIDE, Begun, asked, at_work, finished, get, restored, setup, under, untouched, with_a_backup,
 };
-use entrypoint::backup::restore_request::Ask;
+use entrypoint::restore::request::Ask;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-under-writers",

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use entrypoint::backup::restore_request::Ask;
+use entrypoint::restore::request::Ask;
 use planner::records::backup::VerificationLevel;
 
 use super::corrupt_backup::made;

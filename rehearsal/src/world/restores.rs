@@ -1,7 +1,7 @@
 //! Requests manual restores through a task's control API and reads their progress.
 
 use anyhow::{Context, Result, bail};
-use entrypoint::backup::restore_request::{Ask, CallOff, Progress, Taken};
+use entrypoint::restore::request::{Ask, CallOff, Progress, Taken};
 use planner::records::RestoreJob;
 use reqwest::{Method, StatusCode};
 use serde::Serialize;

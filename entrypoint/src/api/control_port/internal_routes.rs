@@ -10,10 +10,10 @@ use planner::ids::PeerId;
 use serde::Deserialize;
 
 use super::Shared;
-use crate::backup::restore::loader::LoadRequest;
-use crate::backup::serve_other_store;
 use crate::repair::content::digest;
 use crate::repair::local_sizes::{self, SizesRequest};
+use crate::restore::loader::LoadRequest;
+use crate::restore::serve_other_store;
 
 /// The query parameters of `/v1/hello`.
 #[derive(Debug, Deserialize)]

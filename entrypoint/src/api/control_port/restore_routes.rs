@@ -18,12 +18,12 @@ use utoipa::ToSchema;
 
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
 use super::{Caller, Shared};
-use crate::backup::restore_request::{
+use crate::events;
+use crate::log::chain;
+use crate::restore::request::{
     Answer, Ask, CallOff, DeletedCollection, LocalView, RequestError, RestoreReport, RestoredBytes,
     Taken,
 };
-use crate::events;
-use crate::log::chain;
 
 /// The body of `POST /v1/restores`. The fields are the flags of `entrypoint restore`.
 #[derive(Debug, Deserialize, ToSchema)]

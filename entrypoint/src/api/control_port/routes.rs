@@ -13,10 +13,10 @@ use super::{
     saved_points_routes,
 };
 use crate::api::grpc_health;
-use crate::backup::restore::loader;
-use crate::backup::{serve_file, serve_other_store};
 use crate::repair::content::digest;
 use crate::repair::local_sizes;
+use crate::restore::loader;
+use crate::restore::{serve_file, serve_other_store};
 
 pub(super) struct Route {
     pub method: Method,

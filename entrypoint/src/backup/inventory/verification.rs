@@ -16,7 +16,7 @@ use super::Inventory;
 use crate::backup::BackupStore;
 use crate::backup::check_files::{Checked, check_through};
 use crate::backup::error::Rejected;
-use crate::backup::verify::throttle::ReadThrottle;
+use crate::backup::throttle::ReadThrottle;
 
 /// Progress is reported at this interval, which also keeps a load balancer from closing the connection as idle.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -38,7 +38,7 @@ use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
 use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
-use super::{BackupStore, cluster_view, now, restore_request};
+use super::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
 use crate::log::chain;
 use crate::runtime::due::Progress;
@@ -412,7 +412,7 @@ impl BackupScheduler {
         if let Some(ended) = catalog.seen().iter().filter_map(ended).max() {
             self.backup_progress.advanced_ago(now.since(ended));
         }
-        let reading = restore_request::reading(&self.client).await;
+        let reading = restore_records::reading(&self.client).await;
         if let Ok(Some(backup)) = reading {
             catalog.mark_in_use(backup);
         }

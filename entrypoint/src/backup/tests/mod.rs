@@ -1,24 +1,17 @@
-//! Tests the backup store on a real directory, through a store wrapper that injects faults. The modules cover single
-//! records ([`records`]), whole backups ([`backups`]), pins ([`pinning`]), deletion ([`pruning`]), shard files
-//! ([`files`]), serving them ([`lend`]), checking them ([`check`], [`verifying`]), catalog freshness ([`looking`]), the
-//! restic repository ([`repository`], [`increments`]), S3 ([`s3`]) and `--accept-loss` ([`accepting_loss`]).
+//! Tests the backup store on a real directory, through a store wrapper that injects faults.
 
-pub(super) mod accepting_loss;
 mod backups;
 mod check;
-mod files;
+pub(crate) mod files;
 mod increments;
-mod lend;
 mod looking;
-mod other_store;
 mod pinning;
 mod pruning;
 mod records;
-mod repository;
+pub(crate) mod repository;
 mod s3;
 pub(crate) mod sample;
 mod stalls;
-mod verifying;
 
 use std::fs;
 use std::path::PathBuf;

@@ -9,13 +9,13 @@ use planner::backup::verify::plan::VerificationPace;
 use qdrant_api::Client;
 use tokio::sync::watch;
 
-use super::accepting_loss::{leader, qdrant};
 use super::{Bench, LONG, bench, sample};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::scheduler::{BackupScheduler, Settings};
-use crate::backup::verify::scheduler::VerificationScheduler;
+use crate::restore::tests::accepting_loss::{leader, qdrant};
 use crate::runtime::leader::tests::alarm_of;
 use crate::runtime::leader::{LeaderContext, LeaderJob};
+use crate::verify::scheduler::VerificationScheduler;
 
 /// The jobs of a leader, which are due at every step.
 fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationScheduler) {

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
-use entrypoint::backup::restore_request::Ask;
+use entrypoint::restore::request::Ask;
 use planner::records::backup::ids::BackupId;
 use reqwest::Method;
 

@@ -7,24 +7,22 @@
 //! |---|---|
 //! | [`scheduler`] | on the leader: assigns one verification at a time and tracks it |
 //! | [`before_restore`] | finds the backup that must pass a test restore before disaster recovery |
-//! | [`doubted_packs`] | which packs of the repository are missing or corrupt |
 //! | [`worker`] | on every task: runs the assigned verification and reports its progress |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its directory on the local disk |
 //! | [`room`] | how much disk and memory is available to it |
-//! | [`throttle`] | how fast files are read |
 
 mod before_restore;
-mod doubted_packs;
-pub(super) mod read;
-pub(super) mod restore;
+mod read;
+mod restore;
 mod room;
 pub(crate) mod scheduler;
 mod scratch;
 pub(crate) mod scratch_folder;
-pub(crate) mod throttle;
+#[cfg(test)]
+mod tests;
 pub(crate) mod worker;
 
 use planner::backup::verify::plan::{VerificationOrder, VerificationPace};
@@ -37,8 +35,8 @@ use self::scheduler::VerificationScheduler;
 use self::scratch::Program;
 use self::scratch_folder::ScratchFolder;
 use self::worker::Verifier;
-use super::BackupStore;
-use super::worker::BackupCall;
+use crate::backup::BackupStore;
+use crate::backup::worker::BackupCall;
 use crate::config::{Config, Period};
 use crate::events;
 use crate::log::chain;

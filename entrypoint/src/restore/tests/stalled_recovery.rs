@@ -4,9 +4,9 @@ use planner::ids::PeerId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::progress::Progress;
-use super::{PAUSE, Restorer, STALL_TIMEOUT};
-use crate::backup::tests::accepting_loss::{Recovery, leader};
+use crate::restore::progress::Progress;
+use crate::restore::tests::accepting_loss::{Recovery, leader};
+use crate::restore::{PAUSE, Restorer, STALL_TIMEOUT};
 use crate::runtime::leader::LeaderJob;
 
 fn needs_decision(restorer: &Restorer) -> bool {

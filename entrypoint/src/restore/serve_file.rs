@@ -22,7 +22,7 @@ use planner::records::backup::{BackupManifest, FileEntry};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 
-use super::{BackupStore, FileError, FileReader};
+use crate::backup::{BackupStore, FileError, FileReader};
 use crate::events;
 use crate::log::chain;
 

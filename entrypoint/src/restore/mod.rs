@@ -3,6 +3,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
+//! | [`request`] | on any task: checks an operator's request and stores it in the cluster metadata |
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`everything`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
@@ -10,9 +11,11 @@
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`fill`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
+//! | [`serve_file`], [`serve_other_store`] | serve backup files to the local Qdrant through the control port |
+//! | [`foreign_data`] | finds data that disaster recovery did not create |
 //! | [`aliases_and_quotas`] | restores aliases and quotas |
 //! | [`missing_data`] | detects missing backup data and reports collections that were not restored |
-//! | [`other_store`] | a manual restore from another cluster's store |
+//! | [`sources`], [`job_source`] | a manual restore from another cluster's store |
 //! | [`context`] | access to the cluster, the backups and the restore record |
 //! | [`progress`] | bytes, rate and time left |
 //! | [`lapse`] | retries transient errors for a grace period |
@@ -28,15 +31,20 @@ mod context;
 mod driver;
 mod everything;
 mod fill;
+mod foreign_data;
 mod job;
+mod job_source;
 mod lapse;
 pub(crate) mod loader;
 mod missing_data;
-mod other_store;
 mod outcome;
 mod progress;
+pub mod request;
+pub(crate) mod serve_file;
+pub(crate) mod serve_other_store;
+pub(crate) mod sources;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::time::{Duration, Instant};
 
@@ -48,9 +56,9 @@ use tokio::sync::watch as channel;
 use self::context::{Baseline, RestoreContext};
 use self::driver::Restore;
 use self::lapse::GRACE_PERIOD;
-use super::RestoreSources;
-use super::announced_wait::AnnouncedWait;
-use super::idle::Idle;
+use self::sources::RestoreSources;
+use crate::backup::announced_wait::AnnouncedWait;
+use crate::backup::idle::Idle;
 use crate::config::{Config, RepairMode};
 use crate::events;
 use crate::platform::discovery::Prober;

@@ -5,8 +5,7 @@
 //! the handler reads its job back and reports a conflict if it finds another one.
 
 mod loss;
-mod on_record;
-mod other_store;
+mod source_backup;
 
 use std::collections::BTreeSet;
 
@@ -37,9 +36,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(crate) use self::loss::{Answer, DeletedCollection};
-pub(super) use self::on_record::{accepted, is_running, reading, unfinished};
-use super::catalog::BackupCatalog;
-use super::{BackupStore, RestoreSources, foreign_data, now};
+use super::foreign_data;
+use super::sources::RestoreSources;
+use crate::backup::catalog::BackupCatalog;
+use crate::backup::{BackupStore, now};
 use crate::config::{Config, RepairMode};
 use crate::log::chain;
 use crate::qdrant::metadata::{self, MetadataError};

@@ -8,7 +8,7 @@ use planner::records::RestoreJob;
 use super::context::{BackupLookup, RestoreContext};
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult};
-use crate::backup::serve_other_store;
+use crate::restore::serve_other_store;
 
 impl RestoreContext {
     /// Returns a context whose `backup_store` is the store that `job` restores from.
@@ -25,7 +25,7 @@ impl RestoreContext {
         })
     }
 
-    /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::backup::serve_file::path`].
+    /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::restore::serve_file::path`].
     pub(super) fn served_at(&self, file: String) -> String {
         match &self.other_store_job {
             Some(job) => serve_other_store::path(job, &file),

@@ -18,9 +18,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::read::recreation_of;
 use super::scratch::Scratch;
-use super::throttle::ReadThrottle;
 use crate::backup::folder::required;
 use crate::backup::sample_points::{Sampler, is_intact};
+use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
@@ -180,7 +180,7 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
 /// Downloads the file into the temporary Qdrant's snapshots directory, and returns whether it matches the manifest.
 /// Missing or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read
 /// clears it.
-pub(in crate::backup) async fn copy(
+pub(crate) async fn copy(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     collection: &CollectionEntry,

@@ -12,9 +12,10 @@ use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 
-use super::restore_request::RequestError;
+use super::request::RequestError;
 use super::serve_file::{self, FileServer, ROOT};
-use super::{BackupStore, RestoreSources};
+use super::sources::RestoreSources;
+use crate::backup::BackupStore;
 use crate::events;
 use crate::log::chain;
 use crate::qdrant::metadata;

@@ -11,14 +11,14 @@ use planner::records::backup::ids::CollectionIndex;
 use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT, VerificationLevel};
 use serde_json::json;
 
-use super::sample;
-use super::{Bench, LONG, bench};
 use crate::backup::archive::tests::small;
-use crate::backup::verify::read::{Reading, read, records};
-use crate::backup::verify::restore::copy;
-use crate::backup::verify::throttle::ReadThrottle;
+use crate::backup::tests::sample;
+use crate::backup::tests::{Bench, LONG, bench};
+use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupRepository, OPEN};
 use crate::store::{DirectoryStore, sha256};
+use crate::verify::read::{Reading, read, records};
+use crate::verify::restore::copy;
 
 const FILE: &str = "c000/s0-1.shard";
 
@@ -151,7 +151,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
         index,
         ShardId(0),
         sample::PEER,
-        Some(super::repository::no_shard()),
+        Some(crate::backup::tests::repository::no_shard()),
     );
     let mut file = file.await.unwrap();
     file.push(Bytes::copy_from_slice(&bytes)).await.unwrap();

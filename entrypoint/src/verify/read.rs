@@ -14,8 +14,8 @@ use planner::records::backup::{
 use planner::time::Utc;
 use qdrant_api::{PayloadIndex, Recreation};
 
-use super::throttle::ReadThrottle;
 use crate::backup::check_files::{Finding, ListedFile};
+use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupStore, FileError, now};
 
 /// A safety margin for the timestamp of a failed verification, which comes from another task's clock and has a

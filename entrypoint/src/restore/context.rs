@@ -18,9 +18,10 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch as channel;
 
-use super::super::check_files::check;
-use super::super::{BackupStore, RestoreSources, cluster_view};
 use super::outcome::{StepError, StepResult, transient};
+use super::sources::RestoreSources;
+use crate::backup::check_files::check;
+use crate::backup::{BackupStore, cluster_view};
 use crate::config::Secret;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;

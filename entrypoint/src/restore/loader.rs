@@ -16,10 +16,10 @@ use qdrant_api::{Client, Cluster, Recovery};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::backup::serve_file;
 use crate::config::Secret;
 use crate::log::chain;
 use crate::qdrant::other_qdrant::host_of_peer;
+use crate::restore::serve_file;
 
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
 /// The maximum time that a response is delayed while a load is running.

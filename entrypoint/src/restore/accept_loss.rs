@@ -16,9 +16,9 @@ use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
 use crate::backup::announced_wait::AnnouncedWait;
 use crate::backup::catalog::BackupCatalog;
-use crate::backup::foreign_data;
 use crate::events;
 use crate::qdrant::metadata;
+use crate::restore::foreign_data;
 
 /// Backups that stay unreadable for this long count as lost. A lost store is the main reason to accept the loss, so it
 /// must not block the request forever.

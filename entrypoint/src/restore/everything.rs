@@ -21,14 +21,14 @@ use planner::records::{
 };
 use planner::repair::cluster_view::ClusterView;
 
-use super::super::catalog::BackupCatalog;
-use super::super::foreign_data;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::batch::{Outcome, Source};
 use super::context::{BackupLookup, Baseline, ClusterScope, RestoreContext};
 use super::driver::{Restore, RestoreRecord};
+use super::foreign_data;
 use super::outcome::{StepError, StepResult, transient};
 use super::{PAUSE, STALL_TIMEOUT};
+use crate::backup::catalog::BackupCatalog;
 use crate::events;
 use crate::qdrant::metadata;
 use crate::qdrant::probe_commit;

@@ -7,7 +7,7 @@ use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
 
 use super::{Ask, LocalView, RequestError, RestoreRequests};
-use crate::backup::other_store::OtherStore;
+use crate::restore::sources::OtherStore;
 
 const CHECK_NAMES: &str =
     "check that --collection and --backup name a collection and a backup of the source cluster";

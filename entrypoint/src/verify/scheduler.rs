@@ -27,7 +27,7 @@ use tokio::sync::watch as channel;
 use super::before_restore::{Awaited, awaited};
 use crate::backup::announced_wait::AnnouncedWait;
 use crate::backup::catalog::{BackupCatalog, Reader};
-use crate::backup::{BackupStore, cluster_view, now, restore_request};
+use crate::backup::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
@@ -153,7 +153,7 @@ impl VerificationScheduler {
         leader: &LeaderContext,
         awaited: Option<Awaited>,
     ) -> Result<()> {
-        if restore_request::is_running(&self.client).await? {
+        if restore_records::is_running(&self.client).await? {
             // The manual restore needs the memory and disk space that verification would use.
             bail!("backup verification is suspended while a manual restore is running");
         }

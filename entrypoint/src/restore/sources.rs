@@ -13,7 +13,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT};
 use tokio::time::Instant;
 
-use super::BackupStore;
+use crate::backup::BackupStore;
 use crate::config::{Aws, Config, Secret, StoreUrl};
 use crate::log::chain;
 use crate::store::records::{StoreRecordError, StoreRecords};

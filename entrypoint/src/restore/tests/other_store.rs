@@ -13,15 +13,17 @@ use planner::records::{JOB_KEY, RestoreJob};
 use qdrant_api::Client;
 use serde_json::json;
 
-use super::repository::{manifest, take};
-use super::sample::{self, PEER, SET, backup};
-use super::{Bench, LONG, bench};
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
-use crate::backup::restore_request::{
+use crate::backup::tests::repository::{manifest, take};
+use crate::backup::tests::sample::{self, PEER, SET, backup};
+use crate::backup::tests::{Bench, LONG, bench};
+use crate::backup::{BackupStore, OPEN};
+use crate::restore::request::{
     Ask, LocalView, RequestError, RestoreRequests, Taken, is_running, reading,
 };
-use crate::backup::{BackupStore, OPEN, RestoreSources, serve_file, serve_other_store};
+use crate::restore::sources::RestoreSources;
+use crate::restore::{serve_file, serve_other_store};
 use crate::store::DirectoryStore;
 
 const COLLECTION: &str = "collection-0000";

@@ -11,7 +11,7 @@ use crate::store::{Op, Prefix, StoreError};
 impl BackupStore {
     /// Lists the files in `restic/doubted/`. If there are too many to list, returns the directory name as the only
     /// entry, so that even a large loss does not stop verification.
-    pub(in crate::backup) async fn doubted_packs(&self) -> Result<BTreeSet<String>, StoreError> {
+    pub(crate) async fn doubted_packs(&self) -> Result<BTreeSet<String>, StoreError> {
         let folder = format!("{FOLDER}/{}", Kind::Doubt.folder());
         let prefix = Prefix::new(&folder)?;
         let listed = self.ask(Op::List, folder.clone(), move |store| store.list(&prefix));

@@ -21,8 +21,8 @@ use super::driver::{Restore, RestoreRecord};
 use super::lapse::retry_briefly;
 use super::outcome::{StepError, StepResult};
 use super::progress::Progress;
-use crate::backup::serve_file;
 use crate::events;
+use crate::restore::serve_file;
 
 /// How many collections are created concurrently, and how many replicas each task loads concurrently.
 ///

@@ -16,7 +16,7 @@ use crate::qdrant::metadata::{self, MetadataError};
 
 /// The collections that a manual restore has only partially restored. If the restore record is unreadable, returns the
 /// collections that have a restore token in their metadata.
-pub(in crate::backup) async fn unfinished(
+pub(crate) async fn unfinished(
     client: &Client,
     described: &CollectionDescriptions,
 ) -> BTreeSet<CollectionName> {
@@ -38,13 +38,13 @@ pub(in crate::backup) async fn unfinished(
 }
 
 /// The ID of the backup that a manual restore is reading from this cluster's store, if any.
-pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
+pub(crate) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.as_ref().and_then(other_store::own_backup_in_use))
 }
 
 /// Whether a manual restore is running, from any store.
-pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
+pub(crate) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.is_some_and(|job| !job.is_over()))
 }
@@ -52,7 +52,7 @@ pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, Metad
 /// The collections that count as deleted in this generation although none of its backups lists them; see
 /// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
 /// safe because a later backup records them.
-pub(in crate::backup) async fn accepted(
+pub(crate) async fn accepted(
     client: &Client,
     generation: &GenerationId,
 ) -> BTreeSet<CollectionName> {
