@@ -45,9 +45,9 @@ fn the_prometheus_rules_are_up_to_date() {
 }
 
 #[test]
-fn the_runbooks_alarm_table_is_up_to_date() {
+fn the_runbooks_alarm_summaries_are_up_to_date() {
     let page = fs::read_to_string(at("docs/runbook.md")).unwrap();
-    let generated = docs::runbook(&page).expect("the runbook has the markers for the table");
+    let generated = docs::runbook(&page).expect("each alarm has a section that begins with `*`");
     assert_up_to_date("docs/runbook.md", &generated);
 }
 

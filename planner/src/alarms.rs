@@ -79,15 +79,15 @@ alarms! {
         "No reachable node has had an Active replica of a shard for two minutes.",
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
         "Check the tasks that held a replica. Do not stop them: their disks may hold the last replica.";
-    AddressOccupied = "address_occupied", Critical,
+    AddressOccupied = "address_occupied", Warning,
         "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica.",
         "Qdrant does not let a peer join at the address of a peer that still holds replicas.",
         "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
         "Raft cannot commit: a majority of the voters is not reachable.",
         "Reads of available shards continue. Collections cannot be changed and no repairs run.",
-        "Read the end of the alarm message: it states whether quorum recovery starts automatically and what blocks it.";
-    QuorumRecovery = "quorum_recovery", Critical,
+        "Bring the missing nodes back if you can. The alarm message states whether quorum recovery starts automatically and what blocks it.";
+    QuorumRecovery = "quorum_recovery", Warning,
         "Quorum was lost, and the surviving nodes are forming a new generation with their data.",
         "The cluster recovers within seconds. The latest changes to collections, aliases and indexes may be missing.",
         "Check that the collections and aliases match what your applications created.";
@@ -119,23 +119,23 @@ alarms! {
         "Possible split brain: nodes disagree with each other or with the store about the cluster generation.",
         "The task takes no action and leaves all data untouched.",
         "Run `entrypoint rescue list`, and stop the wrong cluster's tasks.";
-    NodeUnreadable = "node_unreadable", Critical,
+    NodeUnreadable = "node_unreadable", Warning,
         "A known address responds, but not with a valid node report.",
         "New tasks wait, because a live member may be at that address.",
         "Check whether the API key changed, or whether another service now uses the address.";
-    DataFenced = "data_fenced", Critical,
+    DataFenced = "data_fenced", Warning,
         "This node was removed from the cluster, but its disk still holds collections.",
         "The data is kept and Qdrant stays stopped.",
         "Leave the task running while replicas are missing elsewhere. It quarantines its data automatically once the cluster is fully replicated.";
     DataCannotRun = "data_cannot_run", Critical,
         "Qdrant cannot start or serve with the data on this disk.",
         "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere.",
-        "If several tasks raise this alarm, do not replace them. Run `entrypoint rescue list`.";
-    FoundingFails = "founding_fails", Critical,
+        "Run `entrypoint rescue list`. If several tasks fail, do not replace them.";
+    FoundingFails = "founding_fails", Warning,
         "This task failed to bootstrap a new cluster.",
         "Other tasks try next.",
         "Check Qdrant's log, DNS and the store.";
-    NotAMember = "not_a_member", Critical,
+    NotAMember = "not_a_member", Warning,
         "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT.",
         "The task serves no replicas and no clients, and no other alarm explains why.",
         "Check `reason` in `entrypoint status`.";
@@ -143,7 +143,7 @@ alarms! {
         "The cluster is lost, and this task holds quarantined data.",
         "No new cluster is formed, because the quarantined data may be all that is left.",
         "Run `entrypoint rescue download TASK`, then stop the task.";
-    DiskUnreadable = "disk_unreadable", Critical,
+    DiskUnreadable = "disk_unreadable", Warning,
         "This task cannot read its own disk.",
         "The entrypoint takes no action on this task. Qdrant keeps running.",
         "Make sure that the task's shards have replicas elsewhere, then stop the task.";
@@ -167,7 +167,7 @@ alarms! {
         "At the last hour's growth rate, memory will run out within six hours.",
         "The kernel will kill Qdrant.",
         "Give the task more memory. The alarm message says whether more tasks can help.";
-    OutOfMemory = "out_of_memory", Critical,
+    OutOfMemory = "out_of_memory", Warning,
         "The OOM killer terminated a process in this task in the last ten minutes.",
         "Qdrant restarts and reloads its data. Its replicas are unavailable until then.",
         "Give the task more memory.";
@@ -188,10 +188,10 @@ alarms! {
         "A shard has fewer reachable Active replicas than its replication factor.",
         "Reads and writes continue, but another failure may cause an outage or data loss.",
         "None while a repair is in progress. The status page shows what the repair is waiting for.";
-    CopiesDiverged = "copies_diverged", Critical,
+    CopiesDiverged = "copies_diverged", Warning,
         "The Active replicas of a shard differ in their logical clocks or points.",
         "Reads return different results depending on the node.",
-        "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points` (docs/runbook.md).";
+        "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`.";
     RepairBlind = "repair_blind", Critical,
         "The controller has been unable to read the cluster state for two minutes.",
         "No repairs run and no task can join.",
@@ -242,6 +242,23 @@ alarms! {
         "A background job of the leader has crashed, or its work has been due for 30 minutes without progress.",
         "The work that the alarm message names is not being done: a backup, verification, pruning, canary run or comparison of replicas.",
         "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task.";
+}
+
+impl AlarmName {
+    /// Whether this warning comes and goes in normal operation. It is logged at INFO, and notifies only if it lasts.
+    pub fn is_routine(self) -> bool {
+        matches!(
+            self,
+            Self::DiskHigh
+                | Self::DiskFillsSoon
+                | Self::MemoryHigh
+                | Self::MemoryFillsSoon
+                | Self::NodeSilent
+                | Self::CopiesMissing
+                | Self::StoreFails
+                | Self::NotProtected
+        )
+    }
 }
 
 impl fmt::Display for AlarmName {
@@ -313,6 +330,21 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), AlarmName::ALL.len());
+    }
+
+    #[test]
+    fn a_critical_alarm_asks_for_an_action() {
+        for alarm in AlarmName::ALL {
+            let action = alarm.entry().action.to_lowercase();
+            let can_wait = ["none", "usually none", "leave", "wait"]
+                .iter()
+                .any(|word| action.starts_with(word));
+            let is_critical = alarm.entry().severity == Severity::Critical;
+            assert!(
+                !(is_critical && (can_wait || alarm.is_routine())),
+                "{alarm}"
+            );
+        }
     }
 
     #[test]

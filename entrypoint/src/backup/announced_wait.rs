@@ -7,11 +7,11 @@ const MIN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The latest reason why a job is waiting, and when a reason was last logged.
 #[derive(Debug, Default)]
-pub(super) struct AnnouncedWait(Option<(String, Instant)>);
+pub(crate) struct AnnouncedWait(Option<(String, Instant)>);
 
 impl AnnouncedWait {
     /// Records the current wait reason, and returns whether it should be logged.
-    pub(super) fn is_news(&mut self, reason: String) -> bool {
+    pub(crate) fn is_news(&mut self, reason: String) -> bool {
         let is_recent = |(_, at): &(String, Instant)| at.elapsed() < MIN_LOG_INTERVAL;
         let before = match &self.0 {
             Some(last) if last.0 == reason || is_recent(last) => Some(last.1),
@@ -22,12 +22,12 @@ impl AnnouncedWait {
     }
 
     /// Resets the state once the job is no longer waiting.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0 = None;
     }
 
     /// The latest wait reason, whether or not it was logged.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         self.0.as_ref().map(|(last, _)| last.as_str())
     }
 }

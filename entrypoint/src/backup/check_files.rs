@@ -29,14 +29,14 @@ pub(crate) struct Checked {
 }
 
 /// The verification level that a file check reached, and the defect found at that level, if any.
-pub(super) type Finding = (VerificationLevel, Option<String>);
+pub(crate) type Finding = (VerificationLevel, Option<String>);
 
 /// One shard file that a backup's manifest lists.
 #[derive(Clone, Copy)]
-pub(super) struct ListedFile<'a> {
-    pub(super) backup: BackupId,
-    pub(super) collection: &'a CollectionEntry,
-    pub(super) file: &'a FileEntry,
+pub(crate) struct ListedFile<'a> {
+    pub(crate) backup: BackupId,
+    pub(crate) collection: &'a CollectionEntry,
+    pub(crate) file: &'a FileEntry,
 }
 
 /// Checks all files that the manifest lists.
@@ -45,7 +45,7 @@ pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest)
 }
 
 /// Like [`check`], but passes every read through `throttle`.
-pub(super) async fn check_through(
+pub(crate) async fn check_through(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     throttle: &mut ReadThrottle,
@@ -73,7 +73,7 @@ pub(super) async fn check_through(
 
 impl ListedFile<'_> {
     /// Prefixes a message with the file's path, collection and shard.
-    pub(super) fn about(&self, what: &str) -> String {
+    pub(crate) fn about(&self, what: &str) -> String {
         let Self {
             collection, file, ..
         } = self;
@@ -84,7 +84,7 @@ impl ListedFile<'_> {
     }
 
     /// Reads and checks the whole file, as fast as `throttle` allows. An error does not mean that the file is corrupt.
-    pub(super) async fn check(
+    pub(crate) async fn check(
         &self,
         backup_store: &BackupStore,
         throttle: &mut ReadThrottle,
@@ -94,7 +94,7 @@ impl ListedFile<'_> {
 
     /// Like [`Self::check`], but skips repository chunks that this task verified no more than `within` ago, unless
     /// their pack has since been reported as missing or corrupt.
-    pub(super) async fn check_new_chunks(
+    pub(crate) async fn check_new_chunks(
         &self,
         backup_store: &BackupStore,
         within: Duration,

@@ -13,23 +13,23 @@ use serde_json::{Value, json};
 use crate::events;
 
 /// The name of the settings file in a restic snapshot.
-pub(super) const FILE: &str = "cluster.json";
+pub(crate) const FILE: &str = "cluster.json";
 
 /// The settings that are not part of any collection's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ClusterSettings {
+pub(crate) struct ClusterSettings {
     /// The cluster's quotas, as the request body for Qdrant's `PUT /quotas`.
-    pub(super) quotas: Option<Value>,
+    pub(crate) quotas: Option<Value>,
     /// The replica count of each shard that has more replicas than its collection's replication factor. This is needed
     /// because Qdrant does not store the replication factor of a shard key.
-    pub(super) copies: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
+    pub(crate) copies: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
 }
 
 impl ClusterSettings {
     /// Collects the current settings. Quotas are read from Qdrant's file in `storage`, because `GET /quotas` waits for
     /// every dead peer.
-    pub(super) fn of(storage: &Path, view: &ClusterView) -> Self {
+    pub(crate) fn of(storage: &Path, view: &ClusterView) -> Self {
         let mut settings = Self::default();
         let file = storage.join("quota.json");
         match std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
@@ -62,6 +62,6 @@ impl ClusterSettings {
 }
 
 /// Whether the quotas differ from Qdrant's default.
-pub(super) fn are_set(quotas: &Value) -> bool {
+pub(crate) fn are_set(quotas: &Value) -> bool {
     *quotas != json!({"enabled": false})
 }

@@ -95,7 +95,7 @@ async fn one(
 }
 
 /// Converts a shard key from a backup record to its Qdrant API form.
-pub(super) fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
+pub(crate) fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
     match key {
         ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
         ShardKey::Word(word) => qdrant_api::ShardKey::Keyword(word.clone()),

@@ -12,14 +12,14 @@ const APPLIED: Duration = Duration::from_secs(3);
 
 /// Remembers the Raft commit index at which the cluster metadata held no pending operator request.
 #[derive(Debug, Default)]
-pub(super) struct Idle {
+pub(crate) struct Idle {
     asking_at: Option<u64>,
     nothing_at: Option<u64>,
 }
 
 impl Idle {
     /// Whether Raft has committed nothing since [`Idle::found_nothing`], as last seen by the reconcile loop.
-    pub(super) fn lasts(&mut self, shared_status: &channel::Sender<SharedStatus>) -> bool {
+    pub(crate) fn lasts(&mut self, shared_status: &channel::Sender<SharedStatus>) -> bool {
         let raft = shared_status.borrow().status.seen.raft.clone();
         let settled = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
         self.asking_at = settled.map(|raft| raft.commit);
@@ -28,7 +28,7 @@ impl Idle {
     }
 
     /// Records that the cluster metadata, read after the last call to [`Idle::lasts`], held no operator request.
-    pub(super) fn found_nothing(&mut self) {
+    pub(crate) fn found_nothing(&mut self) {
         self.nothing_at = self.asking_at;
     }
 }

@@ -17,7 +17,7 @@ const PINNED_BY: &str = "the restore";
 
 /// Pins a backup with a description of the loss. A backup has only one pin, so an earlier one becomes part of it.
 /// Retention spares the backups of a running restore, also between the two.
-pub(super) async fn pin(backup_store: &BackupStore, backup: BackupId, loss: String) -> Result<()> {
+pub(crate) async fn pin(backup_store: &BackupStore, backup: BackupId, loss: String) -> Result<()> {
     let earlier = match backup_store.pin(backup).await {
         RecordRead::Absent => None,
         RecordRead::Good(pin) if pin.by == PINNED_BY && pin.why.starts_with(&loss) => return Ok(()),
@@ -43,7 +43,7 @@ pub(super) async fn pin(backup_store: &BackupStore, backup: BackupId, loss: Stri
 
 /// The alarm text for the newest backup that disaster recovery pinned. If a pin is unreadable, returns the previous
 /// alarm text, `before`.
-pub(super) async fn alarm(
+pub(crate) async fn alarm(
     backup_store: &BackupStore,
     backups: &[KnownBackup],
     before: Option<String>,

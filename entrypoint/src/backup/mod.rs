@@ -32,38 +32,38 @@
 //! | [`inventory`] | lists, describes and verifies backups for the commands and the control port |
 //! | [`pin`] | protects a backup from deletion |
 
+pub(crate) mod announced_wait;
 pub mod archive;
 pub(crate) mod catalog;
 pub(crate) mod check_files;
+pub(crate) mod cluster_settings;
+pub(crate) mod cluster_view;
 pub(crate) mod current_work;
+pub(crate) mod describe_collection;
 pub(crate) mod error;
 pub(crate) mod file;
 pub(crate) mod final_backup;
 pub(crate) mod folder;
+pub(crate) mod idle;
 pub(crate) mod inventory;
+pub(crate) mod left_out;
 pub(crate) mod pin;
 pub(crate) mod prune;
 pub(crate) mod request;
 pub(crate) mod restore_records;
 pub(crate) mod run;
+pub(crate) mod sample_points;
 pub(crate) mod scheduler;
 pub(crate) mod store;
 pub(crate) mod throttle;
 pub(crate) mod worker;
 
-mod announced_wait;
-mod cluster_settings;
-mod cluster_view;
-mod describe_collection;
 mod doubted_packs;
-mod idle;
 mod increment;
-mod left_out;
 mod prune_repository;
 mod record_blobs;
 mod repository;
 mod repository_snapshots;
-mod sample_points;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -106,7 +106,7 @@ fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &
 }
 
 /// The system time, or `None` if it is before 1970 or too late for a backup id.
-fn now() -> Option<Utc> {
+pub(crate) fn now() -> Option<Utc> {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     Utc::from_unix(since.ok()?.as_secs())
 }

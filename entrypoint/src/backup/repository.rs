@@ -100,7 +100,7 @@ impl BackupRepository {
     }
 
     /// Opens the repository only if it exists.
-    pub(super) fn existing(&self) -> Result<Option<Arc<Repository>>, StoreError> {
+    pub(crate) fn existing(&self) -> Result<Option<Arc<Repository>>, StoreError> {
         let config = key(Kind::Config, Id([0; 32]))?;
         let index = Prefix::new(format!("{FOLDER}/{}", Kind::Index.folder()))?;
         let mut exists = self.store.is_listed(&config)?;

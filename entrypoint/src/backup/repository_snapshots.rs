@@ -35,7 +35,7 @@ impl BackupStore {
 
     /// Reads the cluster settings stored with a backup. If they are lost, returns the defaults so that the points can
     /// still be restored.
-    pub(super) async fn settings(
+    pub(crate) async fn settings(
         &self,
         manifest: &BackupManifest,
     ) -> Result<ClusterSettings, StoreError> {

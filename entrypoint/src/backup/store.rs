@@ -113,7 +113,7 @@ impl BackupStore {
 
     /// Opens the backups in another cluster's `store`, using the default password or one of `passwords`. The new handle
     /// shares only the counter of served bytes with `self`.
-    pub(super) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Secret]) -> Self {
+    pub(crate) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Secret]) -> Self {
         let passwords = passwords.iter().map(|it| it.expose().to_owned()).collect();
         let restic = BackupRepository::new(Arc::clone(&store), ::repository::OPEN)
             .with_fallback_passwords(passwords);
@@ -469,7 +469,7 @@ impl BackupStore {
     }
 
     /// Runs an operation on the whole repository, with a longer timeout.
-    pub(super) async fn repository<T: Send + 'static>(
+    pub(crate) async fn repository<T: Send + 'static>(
         &self,
         op: Op,
         work: impl FnOnce(&BackupRepository) -> Result<T, StoreError> + Send + 'static,
@@ -512,7 +512,7 @@ impl BackupStore {
         self.served.load(Ordering::Relaxed)
     }
 
-    pub(super) fn count_served(&self, bytes: usize) {
+    pub(crate) fn count_served(&self, bytes: usize) {
         self.served.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 

@@ -214,10 +214,13 @@ impl Journal {
         }
         for alarm in alarms.iter().filter(|alarm| !self.alarms.contains(alarm)) {
             let (name, text) = (alarm.name, &alarm.text);
-            // Only critical alarms are logged above INFO: operators alert on ERROR and WARN lines.
+            // Operators alert on ERROR and WARN lines.
             match name.entry().severity {
                 Severity::Critical => tracing::error!(event = events::ALARM, %name, "{text}"),
-                Severity::Warning => tracing::info!(event = events::ALARM_WARNING, %name, "{text}"),
+                Severity::Warning if name.is_routine() => {
+                    tracing::info!(event = events::ALARM_WARNING, %name, "{text}")
+                }
+                Severity::Warning => tracing::warn!(event = events::ALARM_WARNING, %name, "{text}"),
             }
         }
         for cleared in self.alarms.iter().filter(|alarm| !alarms.contains(alarm)) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
 use crate::names::{ShardRef, Zone};
-use crate::repair::cluster_view::{ClusterView, Peer, Replica, Shard};
+use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 

@@ -66,7 +66,7 @@ pub(crate) struct Allowed {
     pub blocked: Vec<&'static str>,
     /// Events that may be logged at WARN or ERROR. A trailing `*` matches any suffix.
     pub events: Vec<&'static str>,
-    /// Critical alarms that may be raised even if `events` does not allow the `alarm` event in general.
+    /// Alarms that may be raised even if `events` does not allow the `alarm` event in general.
     pub alarms: Vec<AlarmName>,
     /// How many seconds a resumed task may keep reporting that it is a member of a generation that has ended.
     pub overlap: f64,
@@ -177,7 +177,9 @@ impl Judge {
             let fields = serde_json::from_str::<serde_json::Value>(&line.text);
             fields.is_ok_and(|fields| fields.get("name") == Some(&name.to_string().into()))
         };
-        line.event == "alarm" && self.allowed.alarms.iter().any(named)
+        let allows_all = self.allowed.events.contains(&"alarm");
+        matches!(line.event.as_str(), "alarm" | "alarm.warning")
+            && (allows_all || self.allowed.alarms.iter().any(named))
     }
 
     /// Checks that every WARN or ERROR line is allowed.

@@ -265,7 +265,7 @@ async fn the_page_needs_no_key_and_contains_no_data() {
     let (base, board) = start(shared_status(), &["key"], TIMEOUT).await;
     board.send_modify(|board| board.status.service = "tenant-42".into());
     let (code, page) = get(format!("{base}/"), None).await;
-    assert_eq!((code, page), (200, crate::api::page::html("# Runbook")));
+    assert_eq!((code, &page), (200, &crate::api::page::html("# Runbook")));
     assert!(!page.contains("tenant-42"), "the name of the service");
 }
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use planner::alarms::{AlarmName, Severity};
+use planner::alarms::{AlarmName, Entry};
 
 use super::cloudwatch::{SHARED_ALARM, is_shared};
 use super::list::{ALL, Scope};
@@ -97,24 +97,21 @@ pub fn metrics() -> String {
     text
 }
 
-/// The runbook's index of alarms. Each row links to the alarm's handwritten section.
-pub fn alarms() -> String {
-    let mut text = "| Alarm | Severity | Condition |\n|---|---|---|\n".to_owned();
-    for alarm in rules::all() {
-        let entry = alarm.entry;
-        let _ = writeln!(
-            text,
-            "| [`{0}`](#{0}) | {1} | {2} |",
-            entry.name, entry.severity, entry.condition
-        );
-    }
-    text
-}
-
-/// Returns the runbook with an up-to-date alarm table, or `None` if the table's markers are missing.
+/// Returns the runbook with the first paragraph of each alarm's section up to date, or `None` if a section is missing.
 pub fn runbook(page: &str) -> Option<String> {
-    let (begin, end) = ("<!-- alarms: made by a test -->\n", "<!-- /alarms -->\n");
-    between(page, begin, end, &format!("\n{}\n", alarms()))
+    rules::all()
+        .iter()
+        .try_fold(page.to_owned(), |page, alarm| {
+            let Entry {
+                name,
+                severity,
+                condition,
+                meaning,
+                action,
+            } = alarm.entry;
+            let text = format!("{severity}*: {condition} {meaning} **{action}**");
+            between(&page, &format!("\n## {name}\n\n*"), "\n\n", &text)
+        })
 }
 
 /// `deploy/source/alarms.yaml`, the alarms of the CloudFormation templates.
@@ -134,7 +131,7 @@ Resources:
     let other = (
         "OtherAlarm".to_owned(),
         "The status page and the log name the active alarm.",
-        CloudWatch::while_sent(SHARED_ALARM.to_owned(), Severity::Critical),
+        CloudWatch::while_sent(SHARED_ALARM.to_owned(), false),
     );
     for (name, description, alarm) in own.chain([other]) {
         let (period, periods) = (alarm.period, alarm.evaluation_periods);

@@ -84,15 +84,11 @@ pub fn all() -> Vec<Watched> {
                     "max by (name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
                     entry.name
                 ),
-                // Give warnings two minutes to resolve themselves.
-                lasts: match entry.severity {
-                    Severity::Critical => "0m",
-                    Severity::Warning => "2m",
-                },
+                lasts: if alarm.is_routine() { "2m" } else { "0m" },
             },
             cloudwatch: CloudWatch::while_sent(
                 format!("{ALARM_PREFIX}{}", entry.name),
-                entry.severity,
+                alarm.is_routine(),
             ),
             entry,
         }
@@ -123,15 +119,12 @@ pub fn all() -> Vec<Watched> {
 
 impl CloudWatch {
     /// An alarm that fires while the tasks send the metric.
-    pub(super) fn while_sent(metric_name: String, severity: Severity) -> Self {
+    pub(super) fn while_sent(metric_name: String, is_routine: bool) -> Self {
         Self {
             metric_name,
             comparison_operator: "GreaterThanThreshold",
             threshold: 0,
-            datapoints_to_alarm: match severity {
-                Severity::Critical => 1,
-                Severity::Warning => 2,
-            },
+            datapoints_to_alarm: if is_routine { 2 } else { 1 },
             treat_missing_data: "notBreaching",
             ..Self::new()
         }

@@ -10,7 +10,6 @@ use planner::records::backup::BackupScope;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::create::Wanted;
 use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;

@@ -21,7 +21,7 @@ use crate::store::{Op, Store as _, StoreError, Stored, sha256};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
-pub(super) async fn begin(backup_store: &BackupStore, shard: u32) -> Result<FileWriter, FileError> {
+pub(crate) async fn begin(backup_store: &BackupStore, shard: u32) -> Result<FileWriter, FileError> {
     backup_store
         .file(backup(SET), INDEX, ShardId(shard), PEER, None)
         .await
@@ -45,7 +45,7 @@ async fn push_all(file: &mut FileWriter, bytes: &[u8], length: usize) -> Result<
     Ok(())
 }
 
-pub(super) async fn write(
+pub(crate) async fn write(
     backup_store: &BackupStore,
     shard: u32,
     bytes: &[u8],
@@ -69,7 +69,7 @@ async fn once_free(backup_store: &BackupStore, shard: u32) -> Result<FileWriter,
 }
 
 /// Waits until a store call reaches `gate`, without blocking the async runtime.
-pub(super) async fn arrival(gate: &Gate) {
+pub(crate) async fn arrival(gate: &Gate) {
     let gate = gate.clone();
     tokio::task::spawn_blocking(move || gate.wait_for_arrival())
         .await

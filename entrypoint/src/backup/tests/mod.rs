@@ -25,17 +25,17 @@ use crate::store::testing::FaultyStore;
 use crate::store::{DirectoryStore, Store};
 
 /// The timeout for tests in which a call hangs. Long enough for all other calls, even on a busy disk.
-const SHORT: Duration = Duration::from_secs(1);
+pub(crate) const SHORT: Duration = Duration::from_secs(1);
 /// The timeout for tests in which no call hangs.
-pub(super) const LONG: Duration = Duration::from_secs(20);
+pub(crate) const LONG: Duration = Duration::from_secs(20);
 
-pub(super) struct Bench {
-    pub(super) dir: TempDir,
-    store: Arc<FaultyStore>,
-    pub(super) backup_store: BackupStore,
+pub(crate) struct Bench {
+    pub(crate) dir: TempDir,
+    pub(crate) store: Arc<FaultyStore>,
+    pub(crate) backup_store: BackupStore,
 }
 
-pub(super) fn bench(timeout: Duration) -> Bench {
+pub(crate) fn bench(timeout: Duration) -> Bench {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
     let backup_store = BackupStore::new(
@@ -52,7 +52,7 @@ pub(super) fn bench(timeout: Duration) -> Bench {
 
 impl Bench {
     /// A second backup store on the same directory, as another task would have.
-    fn other(&self) -> BackupStore {
+    pub(crate) fn other(&self) -> BackupStore {
         BackupStore::new(
             Arc::new(DirectoryStore::new(self.dir.path())),
             LONG,
@@ -61,20 +61,20 @@ impl Bench {
     }
 
     /// A path within the sample backup's directory.
-    fn path(&self, of: &str) -> PathBuf {
+    pub(crate) fn path(&self, of: &str) -> PathBuf {
         let backup = self.dir.path().join("sets").join(sample::SET);
         backup.join(of)
     }
 
     /// Writes a file into the sample backup's directory.
-    fn lay(&self, at: &str, content: &[u8]) {
+    pub(crate) fn lay(&self, at: &str, content: &[u8]) {
         let path = self.path(at);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
 
     /// All files in the store, including hidden ones.
-    fn files(&self) -> Vec<String> {
+    pub(crate) fn files(&self) -> Vec<String> {
         let mut found = Vec::new();
         let mut ahead = vec![self.dir.path().to_path_buf()];
         while let Some(dir) = ahead.pop() {
@@ -93,7 +93,7 @@ impl Bench {
     }
 
     /// Waits until no store operation is past its timeout.
-    async fn until_free(&self) {
+    pub(crate) async fn until_free(&self) {
         let end = Instant::now() + LONG;
         while !self.backup_store.stuck().is_empty() {
             assert!(

@@ -23,7 +23,7 @@ use crate::store::{DirectoryStore, Op};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
-pub(super) async fn take(
+pub(crate) async fn take(
     backup_store: &BackupStore,
     bytes: &[u8],
 ) -> Result<StoredShard, FileError> {
@@ -34,7 +34,7 @@ pub(super) async fn take(
 }
 
 /// Returns the sample manifest, modified to refer to the uploaded shard `kept`.
-pub(super) fn manifest(kept: &StoredShard) -> BackupManifest {
+pub(crate) fn manifest(kept: &StoredShard) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.format = REPOSITORY_FORMAT;
     let file = &mut manifest.collections[0].files[0];
@@ -43,7 +43,7 @@ pub(super) fn manifest(kept: &StoredShard) -> BackupManifest {
     manifest
 }
 
-pub(super) async fn read(
+pub(crate) async fn read(
     backup_store: &BackupStore,
     file: &FileEntry,
 ) -> Result<Option<Vec<u8>>, FileError> {
@@ -199,7 +199,7 @@ async fn all_tasks_keep_the_same_lock_and_restore_it() {
 }
 
 /// A shard without files on disk, so that every backup reads all of it.
-pub(super) fn no_shard() -> crate::backup::LocalShard {
+pub(crate) fn no_shard() -> crate::backup::LocalShard {
     crate::backup::LocalShard {
         folder: "nowhere".into(),
         is_final: false,

@@ -16,17 +16,17 @@ use planner::time::Utc;
 use serde_json::json;
 
 pub(crate) const SET: &str = "20260228T091500Z";
-pub(super) const PEER: PeerId = PeerId(1);
+pub(crate) const PEER: PeerId = PeerId(1);
 
-pub(super) fn backup(text: &str) -> BackupId {
+pub(crate) fn backup(text: &str) -> BackupId {
     text.parse().unwrap()
 }
 
-pub(super) fn at(text: &str) -> Utc {
+pub(crate) fn at(text: &str) -> Utc {
     backup(text).time()
 }
 
-pub(super) fn now() -> Utc {
+pub(crate) fn now() -> Utc {
     at("20260228T091502Z")
 }
 
@@ -67,7 +67,7 @@ fn description(shards: u32) -> CollectionDescription {
 }
 
 /// Returns a backup plan with the given number of collections, each with three shards.
-pub(super) fn plan(collections: u32) -> BackupPlan {
+pub(crate) fn plan(collections: u32) -> BackupPlan {
     let collections = (0..collections).map(|n| PlannedCollection {
         index: CollectionIndex(n),
         name: format!("collection-{n:04}").as_str().into(),
@@ -89,7 +89,7 @@ pub(super) fn plan(collections: u32) -> BackupPlan {
 }
 
 /// Returns the sample plan with a later timestamp, as if another task had created it.
-pub(super) fn other_plan(second: u64) -> BackupPlan {
+pub(crate) fn other_plan(second: u64) -> BackupPlan {
     let later = std::time::Duration::from_secs(second);
     BackupPlan {
         planned: now().plus(later),
@@ -102,7 +102,7 @@ const COUNT: PointCount = PointCount {
     exact: true,
 };
 
-pub(super) fn part(shard: u32, bytes: u64) -> PartRecord {
+pub(crate) fn part(shard: u32, bytes: u64) -> PartRecord {
     PartRecord {
         format: FORMAT,
         backup: backup(SET),
@@ -164,7 +164,7 @@ pub(crate) fn manifest() -> BackupManifest {
     }
 }
 
-pub(super) fn verification(level: VerificationLevel, time: Utc) -> VerificationRecord {
+pub(crate) fn verification(level: VerificationLevel, time: Utc) -> VerificationRecord {
     VerificationRecord {
         format: FORMAT,
         backup: backup(SET),
@@ -180,7 +180,7 @@ pub(super) fn verification(level: VerificationLevel, time: Utc) -> VerificationR
     }
 }
 
-pub(super) fn tombstone() -> Tombstone {
+pub(crate) fn tombstone() -> Tombstone {
     Tombstone {
         format: FORMAT,
         backup: backup(SET),
@@ -191,7 +191,7 @@ pub(super) fn tombstone() -> Tombstone {
     }
 }
 
-pub(super) fn pin(by: &str) -> Pin {
+pub(crate) fn pin(by: &str) -> Pin {
     Pin {
         format: FORMAT,
         backup: backup(SET),

@@ -47,7 +47,7 @@ fn result(value: Value) -> Json<Value> {
 }
 
 /// A mock Qdrant that is the Raft leader.
-pub(super) async fn qdrant(counts: Counts, keys: Keys) -> Client {
+pub(crate) async fn qdrant(counts: Counts, keys: Keys) -> Client {
     let cluster = || async {
         result(json!({
             "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},

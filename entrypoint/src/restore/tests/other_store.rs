@@ -15,13 +15,12 @@ use serde_json::json;
 
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
+use crate::backup::restore_records::{is_running, reading};
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::{BackupStore, OPEN};
-use crate::restore::request::{
-    Ask, LocalView, RequestError, RestoreRequests, Taken, is_running, reading,
-};
+use crate::restore::request::{Ask, LocalView, RequestError, RestoreRequests, Taken};
 use crate::restore::sources::RestoreSources;
 use crate::restore::{serve_file, serve_other_store};
 use crate::store::DirectoryStore;

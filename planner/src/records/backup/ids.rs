@@ -4,6 +4,7 @@ use core::fmt;
 use core::str::FromStr;
 
 pub use checksum::{Malformed, Sha256};
+use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::time::{Civil, Utc};

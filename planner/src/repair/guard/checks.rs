@@ -2,10 +2,9 @@
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard, Transfer};
+use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard};
 use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
-use crate::repair::refusal::transfer_refusal;
 
 /// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is
 /// allowed to stop.
