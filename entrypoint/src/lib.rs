@@ -5,6 +5,10 @@
 //!
 //! Items are public only for the tests and the rehearsal. They are not a stable API.
 
+#![allow(
+    missing_docs,
+    reason = "not offered to others, and a comment that repeats a name is noise"
+)]
 #![warn(unreachable_pub)]
 
 pub mod run;

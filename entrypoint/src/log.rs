@@ -73,7 +73,7 @@ pub(crate) fn lost_lines() -> usize {
 }
 
 /// Writes a line verbatim through the log queue. If the queue is full, the line is dropped and counted.
-pub(crate) fn plain(line: &str) {
+pub(crate) fn write_verbatim(line: &str) {
     if let Some(mut out) = OUT.get().cloned() {
         // Write the line in one call, so that other lines cannot interleave with it. Ignore the result, because the
         // queue counts dropped lines.
@@ -92,7 +92,7 @@ pub(crate) fn start_for_passthrough() {
 }
 
 /// Formats an error and its causes on one line: `read x: permission denied`.
-pub(crate) fn chain(error: &dyn Error) -> String {
+pub(crate) fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -104,7 +104,7 @@ pub(crate) fn chain(error: &dyn Error) -> String {
 }
 
 /// Converts an error into [`Observed::Unknown`], with the error chain as the reason.
-pub(crate) fn observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
+pub(crate) fn to_observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
     match result {
         Ok(value) => Observed::Known(value),
         Err(error) => Observed::Unknown(format!("{:#}", error.into())),

@@ -20,13 +20,13 @@ use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::cli::{self, EX_UNAVAILABLE, Next};
 use crate::config::{Auto, Config, RepairMode};
-use crate::membership::wakefulness::Wakefulness;
+use crate::membership::freeze_detector::FreezeDetector;
 use crate::platform::aws::keep_protected::ProtectionKeeper;
 use crate::platform::aws::protection::Endpoint;
-use crate::platform::aws::service_api::Api;
-use crate::platform::aws::wanted_service::Wanted;
+use crate::platform::aws::service_api::EcsApi;
+use crate::platform::aws::service_poller::ServicePoller;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
-use crate::platform::disk::{Disk, Held};
+use crate::platform::disk::{Disk, DiskLock};
 use crate::platform::identity;
 use crate::platform::identity::Identity;
 use crate::platform::tls::Tls;
@@ -40,7 +40,7 @@ use crate::restore::sources::RestoreSources;
 use crate::store::records::StoreRecords;
 use crate::store::{self, StoreHandle};
 use crate::task::Observer;
-use crate::task::{Task, TaskParts, long_sleep};
+use crate::task::{Task, TaskParts, freeze_threshold};
 use crate::{events, log};
 
 /// The path of the Qdrant binary in the image.
@@ -143,7 +143,7 @@ async fn run_task(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<
     }
 }
 
-async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(Task, Held)> {
+async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(Task, DiskLock)> {
     let http = Wire::new(Connections::single(), None).context("cannot create the HTTP client")?;
     let identity = identity::discover(&config, &http, METADATA_LIMIT)
         .await
@@ -168,7 +168,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let tls = tls.context("cannot set up TLS")?;
     let ours = Qdrant::new(&config, identity.address, tls.clone());
     let mut ours = ours.context("cannot set up Qdrant")?;
-    ours.identify().await;
+    ours.detect_build().await;
     let between = tls.as_ref().and_then(Tls::between_tasks);
     let observer = Observer::new(&config, identity.address, ours.client(), between);
     let observer = observer.context("cannot set up peer discovery")?;
@@ -180,12 +180,14 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let budget = StopBudget::new(config.stop_timeout, config.stop_margin, config.stop_linger)
         .context("invalid stop timeout settings")?;
     let protection = protection(&config, http);
-    let ecs = Api::new(&config, &identity)
+    let ecs = EcsApi::new(&config, &identity)
         .inspect_err(|why| {
             tracing::info!(event = events::WANTED_UNKNOWN, "ECS API disabled: {why}")
         })
         .ok();
-    let wanted = ecs.clone().map(|api| Wanted::start(api, config.ecs_poll));
+    let service_poller = ecs
+        .clone()
+        .map(|api| ServicePoller::start(api, config.ecs_poll));
     let qdrant_client = ours.client().clone();
     let waiting_tasks = WaitingTasks::default();
     let file_server = FileServer::new(backup_store.clone());
@@ -194,11 +196,13 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let sources = RestoreSources::new(&config, backup_store.clone());
     let restore_requests = RestoreRequests::new(&config, ours.client().clone(), sources.clone());
     let suspension = ours.suspension().clone();
-    let wakefulness = Wakefulness::watch(long_sleep(&config), move || suspension.woken())
-        .context("cannot start the thread that detects process freezes")?;
+    let freeze_detector = FreezeDetector::watch(freeze_threshold(&config), move || {
+        suspension.suspend_after_freeze()
+    })
+    .context("cannot start the thread that detects process freezes")?;
     let prober = observer.prober().clone();
     let (rescue_orders, received_orders) = tokio::sync::mpsc::channel(WAITING_RESCUE_ORDERS);
-    let (task, shared_status, canary) = Task::new(TaskParts {
+    let (task, shared_state, canary) = Task::new(TaskParts {
         config: Arc::clone(&config),
         identity,
         disk,
@@ -207,10 +211,10 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
         observer,
         stop_budget: budget,
         protection,
-        wanted,
+        service_poller,
         ecs,
         waiting_tasks: waiting_tasks.clone(),
-        wakefulness,
+        freeze_detector,
         backup_store,
         restore_sources: sources.clone(),
         saved_points: saved_points.clone(),
@@ -251,11 +255,11 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     };
     let namespace = config.cloudwatch_namespace.clone();
     tokio::spawn(cloudwatch::run(
-        shared_status.clone(),
+        shared_state.clone(),
         config.cloudwatch,
         namespace,
     ));
-    let peers_file = PeersFile::new(records, shared_status.clone(), ports);
+    let peers_file = PeersFile::new(records, shared_state.clone(), ports);
     task.driver
         .spawn("peers.json", move || peers_file.clone())
         .detach();
@@ -263,7 +267,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     tokio::spawn(async move {
         let served = control_port::serve(
             listener,
-            shared_status,
+            shared_state,
             keys,
             liveness_timeout,
             qdrant_client,
@@ -302,7 +306,7 @@ fn announce(config: &Config, identity: &Identity, store_records: &StoreRecords) 
         zone = identity.zone,
         revision = identity.revision,
         cluster_size = config.cluster_size,
-        store = store_records.place(),
+        store = store_records.url(),
         qdrant = %config.qdrant_bin.display(),
         "Starting task {} at {}{}",
         identity.task,

@@ -14,7 +14,7 @@
 mod child_support;
 
 use child_support::{TIMEOUT, until, until_dead};
-use entrypoint::qdrant::process::passthrough::{self, Passthrough, Why};
+use entrypoint::qdrant::process::passthrough::{self, Passthrough, Trigger};
 use entrypoint::qdrant::process::{Environment, Reaper, Spec, spawn};
 use nix::{
     errno::Errno,
@@ -110,7 +110,7 @@ async fn pass_through() -> i32 {
     let program = std::env::var_os(PROGRAM).unwrap_or_else(|| "/bin/sh".into());
     let all = Passthrough {
         args,
-        why: Why::Flag("-c".into()),
+        why: Trigger::Flag("-c".into()),
     };
     passthrough::run(all, program.into(), |name| std::env::var_os(name)).await
 }

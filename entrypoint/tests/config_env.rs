@@ -521,7 +521,7 @@ fn qdrants_files_are_read_in_its_order() {
     let config = read(&[]);
     assert_eq!(config.qdrant.http_port, 7333);
     assert!(config.qdrant.api_key.as_ref().unwrap().matches(b"secret"));
-    assert_eq!(config.min_replication_factor.wanted(), Some(3));
+    assert_eq!(config.min_replication_factor.desired(), Some(3));
     let set = config.qdrant_env_overrides();
     for (name, value) in [
         ("QDRANT__CLUSTER__ENABLED", "true"),
@@ -547,7 +547,7 @@ fn qdrants_files_are_read_in_its_order() {
         "local.yaml",
         "storage:\n  collection:\n    replication_factor: 2\n",
     );
-    assert_eq!(read(&[]).min_replication_factor.wanted(), Some(2));
+    assert_eq!(read(&[]).min_replication_factor.desired(), Some(2));
 }
 
 #[test]
@@ -763,7 +763,7 @@ fn collection_defaults_follow_the_cluster_size() {
 #[test]
 fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     let factor = |n| ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", n);
-    let wanted = |pairs: &[(&str, &str)]| read(pairs).min_replication_factor.wanted();
+    let wanted = |pairs: &[(&str, &str)]| read(pairs).min_replication_factor.desired();
     assert_eq!(wanted(&[]), Some(3));
     assert_eq!(wanted(&[factor("2")]), Some(2));
     assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "off")]), None);
@@ -803,12 +803,12 @@ fn both_names_of_the_replication_factor_override_its_derived_default() {
         assert_eq!(
             read(&[qdrants, (name, "4")])
                 .min_replication_factor
-                .wanted(),
+                .desired(),
             Some(4),
             "{name}"
         );
         assert_eq!(
-            read(&[(name, "off")]).min_replication_factor.wanted(),
+            read(&[(name, "off")]).min_replication_factor.desired(),
             None,
             "{name}"
         );

@@ -223,11 +223,11 @@ mod tests {
             .find_map(|n| fill(n).err().map(|e| (n, e)))
             .unwrap();
         assert!(
-            error.is_full() && !error.is_unclear(),
+            error.is_full() && !error.may_have_succeeded(),
             "after {count}: {error:?}"
         );
         let error = store.create(&key("members/x"), &[1; 60_000]).unwrap_err();
-        assert!(error.is_full() && !error.is_unclear(), "{error:?}");
+        assert!(error.is_full() && !error.may_have_succeeded(), "{error:?}");
         // No partial record or temporary file is left, and the existing records are intact.
         let files = std::fs::read_dir(root.join("members")).unwrap().count();
         assert_eq!(
@@ -244,8 +244,8 @@ mod tests {
         let error = (0..100)
             .find_map(|_| writer.write(&[1; 60_000]).err())
             .unwrap();
-        assert!(error.is_full() && !error.is_unclear(), "{error:?}");
-        assert!(!writer.finish().unwrap_err().is_unclear());
+        assert!(error.is_full() && !error.may_have_succeeded(), "{error:?}");
+        assert!(!writer.finish().unwrap_err().may_have_succeeded());
         assert_eq!(store.leftovers(&Prefix::root()).unwrap(), []);
 
         mount(&["-o", "remount,ro"]);
@@ -265,7 +265,10 @@ mod tests {
                 .put(&key("a"), b"1")
                 .unwrap_err(),
         ] {
-            assert!(error.is_read_only() && !error.is_unclear(), "{error:?}");
+            assert!(
+                error.is_read_only() && !error.may_have_succeeded(),
+                "{error:?}"
+            );
         }
         let store = DirectoryStore::open(&root).unwrap();
         assert_eq!(

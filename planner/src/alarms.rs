@@ -3,8 +3,8 @@
 //! The runbook's alarm reference, the Prometheus rules, the CloudWatch alarms in the templates, `entrypoint status`
 //! and the status page are all generated from this list. A name is never reused with another meaning.
 
+pub mod conditions;
 pub mod stalls;
-pub mod standing;
 
 use core::fmt;
 
@@ -25,7 +25,7 @@ pub enum Severity {
 
 /// The documentation of one alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Entry {
+pub struct AlarmDefinition {
     /// The stable name used in logs, metrics and CloudWatch.
     pub name: &'static str,
     /// How urgently an operator must respond.
@@ -55,9 +55,9 @@ macro_rules! alarms {
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Returns the alarm's documentation.
-            pub const fn entry(self) -> Entry {
+            pub const fn entry(self) -> AlarmDefinition {
                 match self {
-                    $(Self::$name => Entry {
+                    $(Self::$name => AlarmDefinition {
                         name: $text,
                         severity: Severity::$severity,
                         condition: $condition,
@@ -267,16 +267,15 @@ impl fmt::Display for AlarmName {
     }
 }
 
-/// An alarm that is currently active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Raised {
+pub struct ActiveAlarm {
     /// The alarm's entry in the catalog.
     pub name: AlarmName,
     /// The message, with the details of this occurrence.
     pub text: String,
 }
 
-impl Raised {
+impl ActiveAlarm {
     /// Creates an active alarm with the given message.
     pub fn new(name: AlarmName, text: impl fmt::Display) -> Self {
         Self {
@@ -288,8 +287,8 @@ impl Raised {
 
 /// Returns the active alarms, keeping the previous message of any alarm in which only a number changed (such as the
 /// seconds a peer has been unreachable), so that it is not reported as a new alarm.
-pub fn steady(before: &[Raised], now: Vec<Raised>) -> Vec<Raised> {
-    let alone = |all: &[Raised], name| all.iter().filter(|one| one.name == name).count() == 1;
+pub fn keep_messages_stable(before: &[ActiveAlarm], now: Vec<ActiveAlarm>) -> Vec<ActiveAlarm> {
+    let alone = |all: &[ActiveAlarm], name| all.iter().filter(|one| one.name == name).count() == 1;
     let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
     let mut steady = now.clone();
     for alarm in &mut steady {
@@ -362,20 +361,20 @@ mod tests {
 
     #[test]
     fn a_changing_counter_does_not_raise_a_new_alarm() {
-        let at = |text: &str| vec![Raised::new(AlarmName::QuorumLost, text)];
+        let at = |text: &str| vec![ActiveAlarm::new(AlarmName::QuorumLost, text)];
         let first = at("2 of 5 answer; silent for 9 s");
-        let then = steady(&first, at("2 of 5 answer; silent for 10 s"));
+        let then = keep_messages_stable(&first, at("2 of 5 answer; silent for 10 s"));
         assert_eq!(then, first);
         let other = at("2 of 5 answer; its survivors go on");
-        assert_eq!(steady(&first, other.clone()), other);
+        assert_eq!(keep_messages_stable(&first, other.clone()), other);
     }
 
     #[test]
     fn a_changed_identifier_raises_a_new_alarm() {
-        let lost = |text: &str| vec![Raised::new(AlarmName::ShardLost, text)];
+        let lost = |text: &str| vec![ActiveAlarm::new(AlarmName::ShardLost, text)];
         let second = lost("every copy of c/2 is lost");
         assert_eq!(
-            steady(&lost("every copy of c/1 is lost"), second.clone()),
+            keep_messages_stable(&lost("every copy of c/1 is lost"), second.clone()),
             second
         );
     }

@@ -39,17 +39,17 @@ impl CanaryName {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CanaryInput {
     /// This task's Qdrant is the Raft leader, and its data is confirmed to belong to the current cluster.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether the last Raft write committed; `None` if unknown.
-    pub commits: Option<bool>,
+    pub can_commit: Option<bool>,
     /// Disaster recovery is in progress.
     pub restoring: bool,
     /// An operator has paused the controller.
     pub paused: bool,
     /// This task is shutting down, or the service's desired count is zero.
-    pub ending: bool,
+    pub is_stopping: bool,
     /// The number of unreachable nodes; `None` if unknown.
-    pub silent: Option<usize>,
+    pub unreachable_nodes: Option<usize>,
     /// How many more collections `storage.max_collections` allows; `None` without a limit.
     pub free_collections: Option<usize>,
 }
@@ -71,10 +71,10 @@ pub enum CanaryPause {
     Paused,
     /// This task is shutting down.
     #[display("this task is being stopped")]
-    Ending,
+    Stopping,
     /// A node is unreachable, and creating a collection would block on it.
     #[display("not all nodes are reachable")]
-    NodesSilent,
+    NodesUnreachable,
     /// The collection limit is reached, or the canary would use the last free slot.
     #[display("storage.max_collections leaves no room for the canary collection")]
     CollectionLimit,
@@ -86,14 +86,20 @@ pub enum CanaryPause {
 /// Returns the first condition that prevents it.
 pub fn may_begin(input: &CanaryInput) -> Result<(), CanaryPause> {
     match input {
-        CanaryInput { leads: false, .. } => Err(CanaryPause::NotController),
-        CanaryInput { ending: true, .. } => Err(CanaryPause::Ending),
+        CanaryInput {
+            is_leader: false, ..
+        } => Err(CanaryPause::NotController),
+        CanaryInput {
+            is_stopping: true, ..
+        } => Err(CanaryPause::Stopping),
         CanaryInput { paused: true, .. } => Err(CanaryPause::Paused),
         CanaryInput {
             restoring: true, ..
         } => Err(CanaryPause::Restoring),
-        CanaryInput { commits, .. } if *commits != Some(true) => Err(CanaryPause::NoCommits),
-        CanaryInput { silent, .. } if *silent != Some(0) => Err(CanaryPause::NodesSilent),
+        CanaryInput { can_commit, .. } if *can_commit != Some(true) => Err(CanaryPause::NoCommits),
+        CanaryInput {
+            unreachable_nodes, ..
+        } if *unreachable_nodes != Some(0) => Err(CanaryPause::NodesUnreachable),
         CanaryInput {
             free_collections: Some(0 | 1),
             ..
@@ -120,7 +126,7 @@ pub struct Leftover<'a> {
 pub enum KeepCollection {
     /// The name does not have the canary format.
     #[display("its name does not match the naming pattern of canary collections")]
-    Name,
+    NotACanaryName,
     /// The cluster metadata does not list the collection as a canary.
     #[display("the cluster metadata does not list it as a canary collection")]
     Record,
@@ -137,7 +143,7 @@ pub enum KeepCollection {
 /// # Errors
 /// Returns the reason to keep the collection.
 pub fn may_delete(leftover: &Leftover<'_>) -> Result<CanaryName, KeepCollection> {
-    let name = CanaryName::parse(leftover.name).ok_or(KeepCollection::Name)?;
+    let name = CanaryName::parse(leftover.name).ok_or(KeepCollection::NotACanaryName)?;
     if !leftover.recorded.iter().any(|name| name == leftover.name) {
         return Err(KeepCollection::Record);
     }
@@ -189,7 +195,10 @@ mod tests {
         assert_eq!(may_delete(&left).unwrap().as_str(), NAME);
         let kept = |leftover: Leftover<'_>| may_delete(&leftover).unwrap_err();
         let name = "docs";
-        assert_eq!(kept(Leftover { name, ..left }), KeepCollection::Name);
+        assert_eq!(
+            kept(Leftover { name, ..left }),
+            KeepCollection::NotACanaryName
+        );
         for recorded in [&recorded[..0], &recorded[..1]] {
             assert_eq!(kept(Leftover { recorded, ..left }), KeepCollection::Record);
         }
@@ -204,14 +213,14 @@ mod tests {
     #[test]
     fn the_canary_pauses_while_anything_is_wrong_or_unknown() {
         let healthy = CanaryInput {
-            leads: true,
-            commits: Some(true),
-            silent: Some(0),
+            is_leader: true,
+            can_commit: Some(true),
+            unreachable_nodes: Some(0),
             ..CanaryInput::default()
         };
         assert_eq!(may_begin(&healthy), Ok(()));
         let no = |input: CanaryInput| may_begin(&input).unwrap_err();
-        let (leads, yes) = (false, true);
+        let (is_leader, yes) = (false, true);
         let free = |free| CanaryInput {
             free_collections: Some(free),
             ..healthy
@@ -219,15 +228,18 @@ mod tests {
         assert_eq!([0, 1].map(free).map(no), [CanaryPause::CollectionLimit; 2]);
         assert_eq!(may_begin(&free(2)), Ok(()));
         assert_eq!(
-            no(CanaryInput { leads, ..healthy }),
+            no(CanaryInput {
+                is_leader,
+                ..healthy
+            }),
             CanaryPause::NotController
         );
         assert_eq!(
             no(CanaryInput {
-                ending: yes,
+                is_stopping: yes,
                 ..healthy
             }),
-            CanaryPause::Ending
+            CanaryPause::Stopping
         );
         assert_eq!(
             no(CanaryInput {
@@ -243,16 +255,22 @@ mod tests {
             }),
             CanaryPause::Restoring
         );
-        for commits in [None, Some(false)] {
+        for can_commit in [None, Some(false)] {
             assert_eq!(
-                no(CanaryInput { commits, ..healthy }),
+                no(CanaryInput {
+                    can_commit,
+                    ..healthy
+                }),
                 CanaryPause::NoCommits
             );
         }
-        for silent in [None, Some(1)] {
+        for unreachable_nodes in [None, Some(1)] {
             assert_eq!(
-                no(CanaryInput { silent, ..healthy }),
-                CanaryPause::NodesSilent
+                no(CanaryInput {
+                    unreachable_nodes,
+                    ..healthy
+                }),
+                CanaryPause::NodesUnreachable
             );
         }
     }

@@ -28,16 +28,16 @@ const fn hours(count: u64) -> Duration {
 
 /// The usage and total size of a disk or of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Level {
+pub struct Usage {
     /// Bytes in use.
     pub used: u64,
     /// Total size in bytes.
     pub size: u64,
 }
 
-impl Level {
+impl Usage {
     /// The fraction in use; 0 if the size is zero.
-    pub fn part(self) -> f64 {
+    pub fn used_fraction(self) -> f64 {
         match self.size {
             0 => 0.0,
             size => self.used as f64 / size as f64,
@@ -56,7 +56,7 @@ pub struct Pressure {
     /// Usage is above the high threshold.
     pub high: bool,
     /// The resource will soon be full at the current growth rate.
-    pub soon: bool,
+    pub fills_soon: bool,
     /// Almost no space is left.
     pub full: bool,
 }
@@ -70,7 +70,7 @@ pub struct Capacity {
 
 impl Capacity {
     /// Records the usage at time `at`, which may come from any monotonic clock.
-    pub fn observe(&mut self, at: Duration, level: Level) -> Pressure {
+    pub fn observe(&mut self, at: Duration, level: Usage) -> Pressure {
         let due = |(last, _): &(Duration, u64)| at.saturating_sub(*last) >= SAMPLE;
         if self.samples.back().is_none_or(due) {
             self.samples.push_back((at, level.used));
@@ -80,19 +80,23 @@ impl Capacity {
         {
             self.samples.pop_front();
         }
-        let part = level.part();
+        let part = level.used_fraction();
         let left = self.full_in(level);
-        let limit = if self.pressure.soon { SOON.1 } else { SOON.0 };
+        let limit = if self.pressure.fills_soon {
+            SOON.1
+        } else {
+            SOON.0
+        };
         self.pressure = Pressure {
             high: part >= if self.pressure.high { HIGH.1 } else { HIGH.0 },
-            soon: left.is_some_and(|left| left <= limit),
+            fills_soon: left.is_some_and(|left| left <= limit),
             full: level.size > 0 && (level.free() < RESERVE || part > 1.0 - RESERVE_PART),
         };
         self.pressure
     }
 
     /// The projected time until full; `None` if usage is not growing or there are too few samples.
-    fn full_in(&self, level: Level) -> Option<Duration> {
+    fn full_in(&self, level: Usage) -> Option<Duration> {
         let (first, last) = (self.samples.front()?, self.samples.back()?);
         if last.0.saturating_sub(first.0) < MIN_WINDOW {
             return None;
@@ -125,8 +129,8 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn at(used: u64) -> Level {
-        Level {
+    fn at(used: u64) -> Usage {
+        Usage {
             used,
             size: 100 * GIB,
         }
@@ -153,7 +157,7 @@ mod tests {
         let mut soon = None;
         for minute in 0..600 {
             let pressure = disk.observe(minutes(minute), at(40 * GIB + minute * (100 << 20)));
-            if pressure.soon && soon.is_none() {
+            if pressure.fills_soon && soon.is_none() {
                 soon = Some(minute);
             }
         }
@@ -164,11 +168,14 @@ mod tests {
     #[test]
     fn a_short_history_or_flat_usage_projects_no_growth() {
         let mut disk = Capacity::default();
-        assert!(!disk.observe(minutes(0), at(10 * GIB)).soon);
-        assert!(!disk.observe(minutes(5), at(50 * GIB)).soon, "five minutes");
+        assert!(!disk.observe(minutes(0), at(10 * GIB)).fills_soon);
+        assert!(
+            !disk.observe(minutes(5), at(50 * GIB)).fills_soon,
+            "five minutes"
+        );
         let mut still = Capacity::default();
         for minute in 0..120 {
-            assert!(!still.observe(minutes(minute), at(70 * GIB)).soon);
+            assert!(!still.observe(minutes(minute), at(70 * GIB)).fills_soon);
         }
     }
 
@@ -177,12 +184,12 @@ mod tests {
         let mut disk = Capacity::default();
         assert!(!disk.observe(minutes(0), at(97 * GIB)).full);
         assert!(disk.observe(minutes(1), at(99 * GIB)).full);
-        let small = Level {
+        let small = Usage {
             used: GIB,
             size: GIB + (400 << 20),
         };
         assert!(Capacity::default().observe(minutes(0), small).full);
-        let none = Level { used: 0, size: 0 };
+        let none = Usage { used: 0, size: 0 };
         assert_eq!(
             Capacity::default().observe(minutes(0), none),
             Pressure::default()

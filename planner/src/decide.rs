@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, QuarantineReason, Reason};
-use crate::membership::memory::{ElapsedTime, TaskMemory, count};
+use crate::membership::memory::{ElapsedTime, MembershipState, count};
 use crate::membership::quorum_recovery::may_claim;
 use crate::membership::{claimant, joiner, member, newcomer, readiness};
 use crate::observation::Observation;
@@ -16,58 +16,62 @@ use crate::settings::Settings;
 /// of the data's generation. It is written before Qdrant first starts, so Qdrant data without a label is foreign.
 pub fn decide(
     settings: &Settings,
-    memory: &mut TaskMemory,
+    memory: &mut MembershipState,
     passed: ElapsedTime,
-    seen: &Observation,
+    observation: &Observation,
 ) -> Decision {
-    memory.observe(settings, passed, seen);
-    let mut decision = by_role(settings, memory, seen);
+    memory.observe(settings, passed, observation);
+    let mut decision = by_role(settings, memory, observation);
     report_adrift(settings, memory, &mut decision);
     if let Action::Quarantine(ground) = &decision.action {
-        memory.gave_up_data = !matches!(ground, QuarantineReason::Superseded { .. });
+        memory.is_quarantining = !matches!(ground, QuarantineReason::Superseded { .. });
     }
-    decision.commit = may_claim::last_known_commit(seen);
-    let mark = seen
+    decision.commit_index = may_claim::last_known_commit(observation);
+    let mark = observation
         .disk
         .label
         .as_ref()
         .and_then(|s| s.recovery_claim.as_ref());
-    decision.recovery.begun = mark.is_some_and(|mark| mark.begun);
-    decision.recovery.cannot_vote = seen.disk.cannot_vote(settings.address);
-    readiness::keep_ready(settings, memory, seen, &mut decision);
+    decision.recovery.raft_was_reset = mark.is_some_and(|mark| mark.raft_was_reset);
+    decision.recovery.cannot_vote = observation.disk.cannot_vote(settings.address);
+    readiness::keep_ready(settings, memory, observation, &mut decision);
     decision
 }
 
 /// Raises a catch-all alarm if the task stays outside a working cluster and no other alarm explains why.
-fn report_adrift(settings: &Settings, memory: &mut TaskMemory, decision: &mut Decision) {
+fn report_adrift(settings: &Settings, memory: &mut MembershipState, decision: &mut Decision) {
     let limit = settings.loss_timeout * 3;
     // A member whose Qdrant does not respond does not count as working.
     let works = decision.state == NodeState::Member && decision.reason != Reason::QdrantStarting;
-    memory.adrift = match works {
+    memory.not_a_member_for = match works {
         true => Duration::ZERO,
-        false => count(memory.adrift, memory.step, limit),
+        false => count(memory.not_a_member_for, memory.timer_step, limit),
     };
-    if memory.adrift >= limit && decision.alarms.is_empty() {
-        decision.alarms.push(Alarm::Adrift {
-            lasted: memory.adrift,
+    if memory.not_a_member_for >= limit && decision.alarms.is_empty() {
+        decision.alarms.push(Alarm::NotAMember {
+            lasted: memory.not_a_member_for,
             reason: decision.reason.to_string(),
         });
     }
 }
 
-fn by_role(settings: &Settings, memory: &mut TaskMemory, seen: &Observation) -> Decision {
-    let Some(label) = &seen.disk.label else {
-        if seen.disk.joined || seen.disk.collections {
+fn by_role(
+    settings: &Settings,
+    memory: &mut MembershipState,
+    observation: &Observation,
+) -> Decision {
+    let Some(label) = &observation.disk.label else {
+        if observation.disk.joined || observation.disk.collections {
             return Decision::wait(Phase::Blocked, Reason::SeeAlarm)
                 .state(NodeState::HoldsData)
                 .alarm(Alarm::ForeignData);
         }
-        return newcomer::decide(settings, memory, seen);
+        return newcomer::decide(settings, memory, observation);
     };
     let mut decision = match label.stage {
-        Stage::Founding => claimant::decide(settings, memory, seen, label),
-        Stage::Joining => joiner::decide(settings, memory, seen, label),
-        Stage::Member => member::decide(settings, memory, seen, label),
+        Stage::Founding => claimant::decide(settings, memory, observation, label),
+        Stage::Joining => joiner::decide(settings, memory, observation, label),
+        Stage::Member => member::decide(settings, memory, observation, label),
     };
     decision.generation = Some(label.generation.clone());
     decision
@@ -88,7 +92,7 @@ impl Decision {
             probe_commit: false,
             ready: Err(NotReady::NotMember),
             quorum_lost: false,
-            commit: None,
+            commit_index: None,
             recovery: RecoveryStatus::default(),
         }
     }

@@ -7,7 +7,7 @@ mod reason;
 pub use alarm::Alarm;
 pub use fault::Fault;
 pub use reason::Reason;
-use reason::others;
+use reason::with_admitted_task;
 
 use core::fmt;
 use core::net::IpAddr;
@@ -16,7 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::records::{ClaimMode, ClusterIdentity, Grant, HoldMark, NodeState, RecoveryStatus};
+use crate::records::{
+    Admission, ClaimMode, ClusterIdentity, NodeState, RecoveryStatus, StoppedForClaim,
+};
 
 /// One iteration's decision. It contains at most one action; `reason` and `alarms` explain why nothing more is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ pub struct Decision {
     /// Whether to report to other tasks that no Raft write has committed on this node for the loss timeout.
     pub quorum_lost: bool,
     /// The last known commit index, to report to other tasks.
-    pub commit: Option<u64>,
+    pub commit_index: Option<u64>,
     /// The recovery details to report while this task's data is not being served.
     pub recovery: RecoveryStatus,
 }
@@ -60,7 +62,7 @@ pub enum Phase {
     Waiting,
     /// Bootstrapping a generation that it has claimed.
     #[display("founding")]
-    Founding,
+    Bootstrapping,
     /// Joining a formed generation.
     #[display("joining")]
     Joining,
@@ -119,11 +121,11 @@ pub enum Action {
         why: String,
     },
     /// Record the outcome `formed` for this task's claim.
-    Form,
+    FormGeneration,
     /// Record on disk that this task is a full member of this generation.
-    Settle(ClusterIdentity),
+    RecordMembership(ClusterIdentity),
     /// Start Qdrant as the first peer of the generation that this task has claimed.
-    StartFounder,
+    StartBootstrap,
     /// Mark the disk as joining this generation, and start Qdrant with the member at `via` as its bootstrap peer.
     StartJoiner {
         /// The generation, as read from the peer's cluster metadata.
@@ -139,7 +141,7 @@ pub enum Action {
     /// of the claimed one.
     StartReinit,
     /// Record on disk that Qdrant is stopped for a quorum recovery led by another task, then stop it immediately.
-    StopForClaim(HoldMark),
+    StopForClaim(StoppedForClaim),
     /// Remove a failed quorum recovery claim from the disk. Only valid if the Raft state was not reset.
     Resume,
     /// Mark the disk as rejoining, and start Qdrant with `--reinit` and the member at `via` as its bootstrap peer. This
@@ -161,13 +163,13 @@ pub enum Action {
         settled: BTreeSet<PeerId>,
     },
     /// Write the cluster identity to the cluster metadata and wait for the commit.
-    Publish(ClusterIdentity),
+    PublishIdentity(ClusterIdentity),
     /// Clear the on-disk `restore` flag, because the restore has finished.
     FinishRestore,
     /// Rewrite the store identity and this generation's claim and outcome in a store that has lost them.
-    Recreate(ClusterIdentity),
+    RecreateRecords(ClusterIdentity),
     /// Kill Qdrant with SIGKILL, because it must stop serving immediately.
-    Kill,
+    KillQdrant,
     /// Make Qdrant replace its view of the cluster with a Raft snapshot from the leader.
     RequestRaftSnapshot,
     /// Delete Qdrant's files and the record of their generation (the data label) from the disk.
@@ -225,18 +227,18 @@ pub enum NotReady {
     /// Qdrant is a Raft learner, not a voter yet.
     Learner,
     /// The controller lets new members become ready one at a time, and has not admitted this one yet.
-    NotAdmitted(Option<Grant>),
+    NotAdmitted(Option<Admission>),
     /// The new cluster has not reached its initial size.
     Forming {
         /// The number of reachable members, including this task.
         members: usize,
         /// The number of members required.
-        wanted: usize,
+        desired: usize,
     },
     /// The generation started with a restore that is not known to have finished.
     Restoring,
     /// Qdrant is hung, and the controller confirms that ECS can replace this task without data loss.
-    Hangs,
+    QdrantHung,
 }
 
 impl fmt::Display for NotReady {
@@ -251,12 +253,12 @@ impl fmt::Display for NotReady {
             Self::Learner => f.write_str("Qdrant on this task is not a Raft voter yet"),
             Self::NotAdmitted(grant) => {
                 f.write_str("this task is waiting for the controller's permission to serve")?;
-                others(f, grant.as_ref())
+                with_admitted_task(f, grant.as_ref())
             }
-            Self::Forming { members, wanted } => {
-                write!(f, "the cluster is still forming: it has {members} of {wanted} members")
+            Self::Forming { members, desired } => {
+                write!(f, "the cluster is still forming: it has {members} of {desired} members")
             }
-            Self::Hangs => f.write_str(
+            Self::QdrantHung => f.write_str(
                 "Qdrant on this task is hung, and all its shards have replicas on other tasks",
             ),
             Self::Restoring => f.write_str(

@@ -10,11 +10,11 @@ use derive_more::Display;
 
 use crate::decision::{DiscardReason, QuarantineReason};
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence::{complete_without_us, quarantine_permitted_by};
+use crate::membership::evidence::{is_replicated_without_us, quarantine_permitted_by};
 use crate::observation::{Disk, Observation, Store};
 use crate::observed::Observed;
 use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
-use crate::records::{CleanShutdown, ClusterIdentity, DataLabel, FORMAT, RejoinMark, Stage};
+use crate::records::{CleanShutdown, ClusterIdentity, DataLabel, FORMAT, PendingRejoin, Stage};
 
 /// Why an irreversible action was refused.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
@@ -143,13 +143,15 @@ pub fn member_that_permits(
     reason: &QuarantineReason,
     service: &str,
     task: &TaskId,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
     match reason {
         QuarantineReason::Superseded { .. } => None,
-        QuarantineReason::Removed { .. } => complete_without_us(service, seen, label),
-        QuarantineReason::Permitted { .. } => quarantine_permitted_by(service, task, seen, label),
+        QuarantineReason::Removed { .. } => is_replicated_without_us(service, observation, label),
+        QuarantineReason::Permitted { .. } => {
+            quarantine_permitted_by(service, task, observation, label)
+        }
     }
 }
 
@@ -157,7 +159,7 @@ pub fn member_that_permits(
 ///
 /// Forming deletes nothing, but it irreversibly ends every lower generation. `store` must be a fresh read, so that a
 /// task that was paused after deciding notices what changed in the meantime.
-pub fn may_form(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
+pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
     let store = match store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
@@ -165,14 +167,14 @@ pub fn may_form(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refuse
     if store.identity.as_ref().map(|identity| &identity.store_id) != Some(&label.store_id) {
         return refuse("the store is not the one in which this task made its claim");
     }
-    let Some((claim, previous)) = label.claims() else {
+    let Some((claim, previous)) = label.claimed_generation() else {
         return refuse("the data label records no claim");
     };
     let formed = store.formed().map(|formed| &formed.generation);
     if formed != previous {
         return refuse("this task's claim is not based on the highest formed generation");
     }
-    match store.undecided() {
+    match store.open_claim() {
         Some((number, entry)) if number == claim.number && entry.claim.token == claim.token => {
             Ok(())
         }
@@ -188,9 +190,9 @@ pub struct SoleVoter {
     /// The peers in the local Qdrant's Raft configuration.
     pub peers: BTreeSet<PeerId>,
     /// Whether the local Qdrant is a voter and the leader.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether a Raft write committed. Because the node was isolated, a commit proves that it is the only voter.
-    pub commits: bool,
+    pub can_commit: bool,
 }
 
 /// Checks that this disk's generation may be recorded as cleanly shut down with this final backup.
@@ -200,7 +202,7 @@ pub struct SoleVoter {
 ///
 /// # Errors
 /// Returns the failed precondition. Without the record, the next task waits for the loss timeout as usual.
-pub fn may_end(
+pub fn may_record_clean_shutdown(
     disk: &Disk,
     child_runs: bool,
     store: &Observed<Store>,
@@ -212,7 +214,9 @@ pub fn may_end(
         return refuse("Qdrant is still running");
     }
     let label = label_of(disk)?;
-    let busy = label.recovery_claim.is_some() || label.rejoin.is_some() || label.held.is_some();
+    let busy = label.recovery_claim.is_some()
+        || label.rejoin.is_some()
+        || label.stopped_for_claim.is_some();
     if label.stage != Stage::Member || busy {
         return refuse("this task is not a full member, or is taking part in a quorum recovery");
     }
@@ -226,10 +230,10 @@ pub fn may_end(
         return refuse("the local Qdrant lists other peers");
     }
     // A removed peer also lists no other peers, so the peer list alone proves nothing.
-    if !alone.leads || !alone.commits {
+    if !alone.is_leader || !alone.can_commit {
         return refuse("the local Qdrant has not proven that it is the only voter");
     }
-    let of_all = manifest.scope == BackupScope::All && manifest.origin == BackupOrigin::Stop;
+    let of_all = manifest.scope == BackupScope::All && manifest.origin == BackupOrigin::Final;
     if !of_all || manifest.source.generation != label.generation {
         return refuse("the backup is not the final one of this generation");
     }
@@ -249,7 +253,7 @@ pub fn may_end(
     if store.formed().map(|formed| &formed.generation) != Some(&label.generation) {
         return refuse("this task's generation is not the highest formed one");
     }
-    if let Some((number, open)) = store.undecided() {
+    if let Some((number, open)) = store.open_claim() {
         return refuse(format!(
             "task {} has claimed generation {number}",
             open.claim.task
@@ -285,7 +289,7 @@ pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Res
     {
         return refuse("this task's claim does not list the peer on this disk");
     }
-    may_form(label, store)
+    may_form_generation(label, store)
 }
 
 /// Checks that the Raft state on this disk may be reset in order to rejoin `formed` with the local data (R8).
@@ -334,10 +338,10 @@ pub fn may_rejoin(
 
 /// Whether the Raft state on this disk already belongs to the generation being rejoined. Either the Raft term is in its
 /// range ([`GenerationId::first_term`]), or the voters no longer include any peer that quorum recovery excluded.
-pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -> bool {
+pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &PendingRejoin) -> bool {
     let by_term = disk.term >= generation.first_term();
-    let comparable = !mark.left.is_empty() && !disk.voters.is_empty();
-    let by_voters = comparable && disk.voters.is_disjoint(&mark.left);
+    let comparable = !mark.departed_voters.is_empty() && !disk.voters.is_empty();
+    let by_voters = comparable && disk.voters.is_disjoint(&mark.departed_voters);
     disk.joined && (by_term || by_voters)
 }
 
@@ -347,7 +351,7 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
         return refuse("the data label on this disk has no quorum recovery claim");
     };
-    if mark.begun {
+    if mark.raft_was_reset {
         return refuse("the Raft state may already have been reset");
     }
     let store = match store {
@@ -366,7 +370,7 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
 /// Checks that Qdrant may restart after being stopped for another task's quorum recovery claim. That claim must have
 /// failed permanently, because writes accepted here would be missing from the new generation.
 pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
-    let Some(held) = &label.held else {
+    let Some(held) = &label.stopped_for_claim else {
         return Ok(());
     };
     let store = match store {
@@ -386,7 +390,7 @@ pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Re
 /// members in `settled` also holds one.
 ///
 /// `active_at` are the other peers that the cluster lists with an Active replica of the shard.
-pub fn may_drop_own_copy(
+pub fn may_drop_own_replica(
     active_at: &BTreeSet<PeerId>,
     settled: &BTreeSet<PeerId>,
 ) -> Result<(), Refused> {

@@ -1,7 +1,7 @@
 //! The entrypoint's decision logic, as pure functions from observations to actions.
 //!
 //! The crate has no I/O, no clock and no async code. [`decide`] takes one [`observation::Observation`] and the time
-//! since the previous one, updates a [`membership::memory::TaskMemory`] and returns one [`decision::Decision`]. The
+//! since the previous one, updates a [`membership::memory::MembershipState`] and returns one [`decision::Decision`]. The
 //! same code runs in PID 1 and under the model checker (`tests/model`).
 //!
 //! | module | responsibility |
@@ -13,6 +13,11 @@
 //! | [`records`] | the types that are stored or sent; no decisions |
 //!
 //! Comments cite the rules R1 to R10 from `docs/architecture.md`.
+
+#![allow(
+    missing_docs,
+    reason = "not offered to others, and a comment that repeats a name is noise"
+)]
 
 pub mod alarms;
 pub mod backup;

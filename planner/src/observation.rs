@@ -22,7 +22,7 @@ pub struct Observation {
     /// The probe result for each address found in DNS or the store, excluding this task's own.
     pub peers: BTreeMap<IpAddr, Probe>,
     /// The local Qdrant process.
-    pub child: Child,
+    pub qdrant_process: QdrantProcess,
     /// A description of Qdrant's last exit, if it is in a crash loop on this disk.
     pub crash_loop: Option<String>,
 }
@@ -30,8 +30,8 @@ pub struct Observation {
 impl Observation {
     /// This task's peer id: from its Qdrant, or else from the Raft state on its disk.
     pub(crate) fn peer_id(&self) -> Option<PeerId> {
-        match &self.child {
-            Child::Running(Observed::Known(qdrant)) => Some(qdrant.peer_id),
+        match &self.qdrant_process {
+            QdrantProcess::Running(Observed::Known(qdrant)) => Some(qdrant.peer_id),
             _ => self.disk.peer_id,
         }
     }
@@ -52,11 +52,11 @@ pub struct Disk {
     /// The peer id in the Raft state, when there is one.
     pub peer_id: Option<PeerId>,
     /// Whether an earlier entrypoint process that used this disk became ready.
-    pub served: bool,
+    pub was_ready: bool,
     /// The voters in the Raft state.
     pub voters: BTreeSet<PeerId>,
     /// The last committed entry in the Raft state.
-    pub commit: Option<u64>,
+    pub commit_index: Option<u64>,
     /// The term in the Raft state; 0 if there is no Raft state.
     pub term: u64,
     /// The address of this peer in the Raft state.
@@ -74,9 +74,9 @@ impl Disk {
         collections: false,
         quarantined: false,
         peer_id: None,
-        served: false,
+        was_ready: false,
         voters: BTreeSet::new(),
-        commit: None,
+        commit_index: None,
         term: 0,
         address: None,
         raft_damage: None,
@@ -109,14 +109,14 @@ pub struct Store {
     /// was not checked.
     pub backups: Option<bool>,
     /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
-    pub ended: Option<ReadCleanShutdown>,
+    pub clean_shutdown: Option<ObservedCleanShutdown>,
 }
 
 /// A generation's clean-shutdown record, with the current state of its final backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ReadCleanShutdown {
+pub struct ObservedCleanShutdown {
     /// The clean-shutdown record as read from the store.
-    pub end: CleanShutdown,
+    pub record: CleanShutdown,
     /// The final backup has a manifest and no tombstone, and no later backup has a manifest.
     pub is_newest: bool,
 }
@@ -171,7 +171,7 @@ impl Store {
     }
 
     /// The highest claimed generation and its number, if that claim has no outcome yet.
-    pub fn undecided(&self) -> Option<(u64, &Generation)> {
+    pub fn open_claim(&self) -> Option<(u64, &Generation)> {
         let (number, generation) = self.generations.last_key_value()?;
         generation
             .outcome
@@ -193,7 +193,7 @@ pub enum Dns {
     /// No name is configured (single node).
     NotConfigured,
     /// The lookup returned these addresses. The set is empty if there are none or the name does not exist.
-    Arrived(BTreeSet<IpAddr>),
+    Resolved(BTreeSet<IpAddr>),
     /// The lookup timed out, returned SERVFAIL or was refused. Holds the error message.
     Failed(String),
 }
@@ -232,7 +232,7 @@ pub enum Probe {
     clippy::large_enum_variant,
     reason = "only a few values exist, and only for one iteration"
 )]
-pub enum Child {
+pub enum QdrantProcess {
     /// Qdrant is not running, and may be started.
     Stopped,
     /// Qdrant is not running, and the restart backoff has not elapsed. Holds a description of the last exit.
@@ -248,7 +248,7 @@ pub struct Qdrant {
     pub peer_id: PeerId,
     /// Whether the local Qdrant is the Raft leader and has committed its first entries: `leader == peer_id`,
     /// `commit >= 2`, and it lists itself as a peer (docs/qdrant.md).
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether the local Qdrant knows of a Raft leader, which may be itself.
     pub has_leader: bool,
     /// Whether the local Qdrant is a Raft voter, as opposed to a learner.
@@ -262,12 +262,12 @@ pub struct Qdrant {
     /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in the local Qdrant's cluster metadata.
     pub cluster_identity: Observed<Option<ClusterIdentity>>,
     /// Whether the last probe write, which tests that Raft works, committed; `None` if none was requested.
-    pub commits: Option<bool>,
+    pub can_commit: Option<bool>,
     /// The local Qdrant's Raft commit index.
-    pub commit: u64,
+    pub commit_index: u64,
     /// The controller's current permission and drain order, from the local Qdrant's cluster metadata.
     pub orders: Observed<ControllerOrders>,
     /// Whether the cluster metadata records that the restore into this generation has finished. Read only while the
     /// on-disk `restore` flag is set.
-    pub restored: Observed<bool>,
+    pub is_restore_finished: Observed<bool>,
 }

@@ -56,7 +56,8 @@ pub struct StoreIdentity {
 #[serde(rename_all = "snake_case")]
 pub enum ClaimMode {
     /// A new, empty cluster.
-    Found,
+    #[serde(rename = "found")]
+    Bootstrap,
     /// A new, empty cluster into which the newest backup is restored before it serves (rule R7).
     Restore,
     /// The survivors of a quorum loss continue with their data (rule R8).
@@ -93,7 +94,8 @@ pub struct Claim {
     /// Quorum recovery only: the surviving peers that have stayed stopped since an earlier attempt reset their Raft
     /// state. Other replicas of their shards are more recent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub behind: BTreeSet<PeerId>,
+    #[serde(rename = "behind")]
+    pub stale_peers: BTreeSet<PeerId>,
 }
 
 /// `generations/N/lease.json`: the claimant's heartbeat while its claim is open. Only the claimant overwrites it.
@@ -140,17 +142,20 @@ pub struct ClusterIdentity {
     /// The previous generation; `None` for the first.
     pub previous: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation.
-    pub founder: PeerId,
+    #[serde(rename = "founder")]
+    pub bootstrapper: PeerId,
     /// Whether the cluster has reached its initial size at least once. Set only in the cluster metadata.
     #[serde(default)]
-    pub complete: bool,
+    #[serde(rename = "complete")]
+    pub reached_initial_size: bool,
     /// The peers that carried their data over from the previous generation. Non-empty if and only if this generation
     /// started with a quorum recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub survivors: BTreeSet<PeerId>,
-    /// The survivors whose data may be stale; see [`Claim::behind`].
+    /// The survivors whose data may be stale; see [`Claim::stale_peers`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub behind: BTreeSet<PeerId>,
+    #[serde(rename = "behind")]
+    pub stale_peers: BTreeSet<PeerId>,
     /// The generation started with a restore, or inherited one, that had not finished when this record was written. No
     /// task serves clients until the restore has finished.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]

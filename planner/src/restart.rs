@@ -9,11 +9,11 @@ const CRASH_LOOP: u32 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestartPolicy {
     /// The delay after the first exit.
-    pub min: Duration,
+    pub min_delay: Duration,
     /// The maximum delay. If it is below `min`, `min` applies.
-    pub max: Duration,
+    pub max_delay: Duration,
     /// A run longer than this counts as stable and resets the delay to `min`.
-    pub calm: Duration,
+    pub stable_after: Duration,
 }
 
 /// Counts Qdrant's exits.
@@ -37,7 +37,7 @@ pub struct Restart {
 impl Restarts {
     /// Records the exit of a child process that ran for `uptime`.
     pub fn on_exit(&mut self, policy: &RestartPolicy, uptime: Duration) -> Restart {
-        if uptime > policy.calm {
+        if uptime > policy.stable_after {
             self.streak = 0;
         }
         let doublings = self.streak;
@@ -45,10 +45,10 @@ impl Restarts {
         self.total = self.total.saturating_add(1);
         let factor = 2u32.saturating_pow(doublings);
         let delay = policy
-            .min
+            .min_delay
             .saturating_mul(factor)
-            .min(policy.max)
-            .max(policy.min);
+            .min(policy.max_delay)
+            .max(policy.min_delay);
         Restart {
             delay,
             streak: self.streak,
@@ -80,9 +80,9 @@ mod tests {
     use proptest::prelude::*;
 
     const POLICY: RestartPolicy = RestartPolicy {
-        min: Duration::from_millis(500),
-        max: Duration::from_secs(30),
-        calm: Duration::from_secs(60),
+        min_delay: Duration::from_millis(500),
+        max_delay: Duration::from_secs(30),
+        stable_after: Duration::from_secs(60),
     };
 
     #[test]
@@ -94,15 +94,15 @@ mod tests {
             .collect();
         assert_eq!(waits, [500, 1000, 2000, 4000, 8000, 16000, 30000, 30000]);
         assert_eq!(
-            r.on_exit(&POLICY, POLICY.calm).streak,
+            r.on_exit(&POLICY, POLICY.stable_after).streak,
             9,
             "a run of exactly the threshold does not reset the streak"
         );
-        let after = r.on_exit(&POLICY, POLICY.calm + Duration::from_nanos(1));
+        let after = r.on_exit(&POLICY, POLICY.stable_after + Duration::from_nanos(1));
         assert_eq!(
             after,
             Restart {
-                delay: POLICY.min,
+                delay: POLICY.min_delay,
                 streak: 1,
                 crash_loop: false
             },
@@ -127,19 +127,19 @@ mod tests {
             runs in prop::collection::vec(0u64..200_000, 1..80),
         ) {
             let ms = Duration::from_millis;
-            let policy = RestartPolicy { min: ms(min), max: ms(min + above), calm: ms(calm) };
+            let policy = RestartPolicy { min_delay: ms(min), max_delay: ms(min + above), stable_after: ms(calm) };
             let mut restarts = Restarts::default();
             let mut before: Option<Restart> = None;
             for run in runs {
                 let now = restarts.on_exit(&policy, ms(run));
-                prop_assert!(now.delay >= policy.min && now.delay <= policy.max);
+                prop_assert!(now.delay >= policy.min_delay && now.delay <= policy.max_delay);
                 prop_assert_eq!(now.crash_loop, now.streak >= CRASH_LOOP);
                 match before {
                     Some(b) if run <= calm => {
                         prop_assert_eq!(now.streak, b.streak + 1);
                         prop_assert!(now.delay >= b.delay);
                     }
-                    _ => prop_assert_eq!((now.streak, now.delay), (1, policy.min)),
+                    _ => prop_assert_eq!((now.streak, now.delay), (1, policy.min_delay)),
                 }
                 before = Some(now);
             }
@@ -148,7 +148,7 @@ mod tests {
         #[test]
         fn no_bounds_make_it_overflow(min in any::<u64>(), max in any::<u64>(), exits in 1usize..200) {
             let s = Duration::from_secs;
-            let policy = RestartPolicy { min: s(min), max: s(max), calm: Duration::MAX };
+            let policy = RestartPolicy { min_delay: s(min), max_delay: s(max), stable_after: Duration::MAX };
             let mut restarts = Restarts::default();
             for _ in 0..exits {
                 let delay = restarts.on_exit(&policy, Duration::ZERO).delay;

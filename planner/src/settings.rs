@@ -13,7 +13,7 @@ pub(crate) const DNS_ANSWERS: usize = 3;
 pub const DNS_LIMIT: usize = 8;
 
 /// How long a joining task waits for a leader before it tries any member. Elections take 2 to 4 s (docs/qdrant.md).
-pub const ELECTION: Duration = Duration::from_secs(6);
+pub const ELECTION_TIME: Duration = Duration::from_secs(6);
 
 /// A task's identity, timeouts and options.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -34,10 +34,10 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// The longest normal interval between iterations: two heartbeats plus the deadlines of a slow iteration. A longer
     /// one means that this task was paused, and resets all timers.
-    pub gap: Duration,
+    pub max_iteration_gap: Duration,
     /// A task that was paused for this long may have been removed from the cluster in the meantime. The value is half
     /// the timeout after which an unreachable peer is removed.
-    pub sleep: Duration,
+    pub freeze_threshold: Duration,
     /// A claim whose lease has not been renewed for this long may be abandoned.
     pub claim_timeout: Duration,
     /// A generation whose members have all been unreachable for this long is lost.

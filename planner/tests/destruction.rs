@@ -10,14 +10,14 @@
 
 use planner::decision::{DiscardReason, QuarantineReason};
 use planner::destruction::{
-    may_discard, may_drop_own_copy, may_quarantine, may_reinit, may_rejoin, may_resume,
+    may_discard, may_drop_own_replica, may_quarantine, may_reinit, may_rejoin, may_resume,
 };
 use planner::ids::{GenerationId, PeerId};
 use planner::observation::{Disk, Generation, Store};
 use planner::observed::Observed;
 use planner::records::{
-    Claim, ClaimMark, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, RejoinMark,
-    Stage, StoreIdentity,
+    Claim, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, OwnRecoveryClaim,
+    PendingRejoin, Stage, StoreIdentity,
 };
 
 fn id(number: u64, token: &str) -> GenerationId {
@@ -29,9 +29,9 @@ fn id(number: u64, token: &str) -> GenerationId {
 
 fn disk(stage: Stage, collections: bool) -> Disk {
     let label = DataLabel {
-        founder: Some(PeerId(1)),
+        bootstrapper: Some(PeerId(1)),
         stage,
-        ..DataLabel::founding("s".into(), id(1, "ours"), None, false)
+        ..DataLabel::bootstrapping("s".into(), id(1, "ours"), None, false)
     };
     Disk {
         label: Some(label),
@@ -47,14 +47,14 @@ fn store(token: &str, outcome: Option<ClaimOutcome>) -> Observed<Store> {
     let claim = Claim {
         format: FORMAT,
         token: token.into(),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
         task: "t".into(),
         uri: "http://10.0.0.1:6335".to_owned(),
         previous: None,
         stack: None,
         survivors: Default::default(),
         missing: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
     };
     let generations = [(
         1,
@@ -86,10 +86,10 @@ fn formed() -> Option<ClaimOutcome> {
         store_id: "s".into(),
         generation: id(1, "ours"),
         previous: None,
-        founder: PeerId(1),
-        complete: false,
+        bootstrapper: PeerId(1),
+        reached_initial_size: false,
         survivors: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     }))
 }
@@ -110,14 +110,14 @@ fn claim_lost() -> DiscardReason {
 fn claimant() -> (Disk, Observed<Store>) {
     let mut disk = disk(Stage::Member, true);
     let label = disk.label.as_mut().unwrap();
-    label.recovery_claim = Some(ClaimMark {
+    label.recovery_claim = Some(OwnRecoveryClaim {
         claim: id(2, "two"),
         previous: id(1, "ours"),
         survivors: [(PeerId(1), "t".into())].into(),
         missing: [PeerId(2)].into(),
-        behind: Default::default(),
-        commit: 9,
-        begun: false,
+        stale_peers: Default::default(),
+        commit_index: 9,
+        raft_was_reset: false,
     });
     let Observed::Known(mut there) = store("ours", formed()) else {
         panic!("the store is readable")
@@ -218,7 +218,7 @@ fn a_peer_resumes_its_old_generation_only_if_its_claim_failed_before_raft_was_re
     change(&mut store).generations.get_mut(&2).unwrap().outcome = abandoned();
     assert_eq!(may_resume(&disk, &store), Ok(()));
     let label = disk.label.as_mut().unwrap();
-    label.recovery_claim.as_mut().unwrap().begun = true;
+    label.recovery_claim.as_mut().unwrap().raft_was_reset = true;
     assert!(may_resume(&disk, &store).is_err(), "Raft was reset");
     assert!(may_resume(&self::disk(Stage::Member, true), &store).is_err());
 }
@@ -231,10 +231,10 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
         store_id: "s".into(),
         generation: id(2, "two"),
         previous: Some(id(1, "ours")),
-        founder: PeerId(3),
-        complete: false,
+        bootstrapper: PeerId(3),
+        reached_initial_size: false,
         survivors: [PeerId(1), PeerId(3)].into(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     };
     let proven = id(2, "two");
@@ -254,9 +254,9 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
         )
         .is_err()
     );
-    label.rejoin = Some(RejoinMark {
-        left: [PeerId(2)].into(),
-        commit: None,
+    label.rejoin = Some(PendingRejoin {
+        departed_voters: [PeerId(2)].into(),
+        commit_index: None,
     });
     again.label = Some(label);
     assert_eq!(may_rejoin(&second, &again, false, Some(&proven)), Ok(()));
@@ -290,12 +290,12 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
 fn a_replica_is_dropped_after_a_rejoin_only_if_a_settled_member_has_one() {
     let settled = [PeerId(1)].into();
     assert_eq!(
-        may_drop_own_copy(&[PeerId(1), PeerId(2)].into(), &settled),
+        may_drop_own_replica(&[PeerId(1), PeerId(2)].into(), &settled),
         Ok(())
     );
-    assert!(may_drop_own_copy(&[PeerId(2)].into(), &settled).is_err());
-    assert!(may_drop_own_copy(&[].into(), &settled).is_err());
-    assert!(may_drop_own_copy(&[PeerId(1)].into(), &[].into()).is_err());
+    assert!(may_drop_own_replica(&[PeerId(2)].into(), &settled).is_err());
+    assert!(may_drop_own_replica(&[].into(), &settled).is_err());
+    assert!(may_drop_own_replica(&[PeerId(1)].into(), &[].into()).is_err());
 }
 
 #[test]

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{CollectionName, ShardId};
-use planner::observation::{Child, Disk, Dns, Observation, Probe, Qdrant};
+use planner::observation::{Disk, Dns, Observation, Probe, Qdrant, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{DataLabel, FORMAT, NodeDetails, NodeReport, NodeState, Stage};
 use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
-use planner::settings::{ELECTION, Settings};
+use planner::settings::{ELECTION_TIME, Settings};
 use planner::shutdown::final_backup::of_several::{
     ClosedNode, Participants, SharedBackupDecision as Last, SharedBackupWaits, SharedShutdown,
 };
 use planner::shutdown::hand_over::{
-    Collections, HandOver, HandOverDecision, HandOverHopeless, HandOverInput, is_missed,
-    short_shards,
+    Collections, HandOver, HandOverDecision, HandOverFailure, HandOverInput, may_still_be_in_raft,
+    under_replicated_shards,
 };
 
 const STEP: Duration = Duration::from_secs(1);
@@ -31,8 +31,8 @@ fn settings() -> Settings {
         adopt_fresh: false,
         ready_peers: 3,
         heartbeat: HEARTBEAT,
-        gap: STEP * 10,
-        sleep: STEP * 10,
+        max_iteration_gap: STEP * 10,
+        freeze_threshold: STEP * 10,
         claim_timeout: STEP * 60,
         loss_timeout: STEP * 240,
         dns_settle: STEP * 20,
@@ -66,15 +66,15 @@ fn report(n: u8) -> NodeReport {
         generation: Some(generation()),
         quarantined: false,
         uri: String::new(),
-        leads: n == 2,
+        is_leader: n == 2,
         verified: true,
         peers: peers(1..=3),
         peer_id: Some(PeerId(n.into())),
-        serves: true,
+        is_serving: true,
         zone: None,
-        hears: BTreeSet::new(),
-        complete: true,
-        backup: None,
+        reachable_peers: BTreeSet::new(),
+        is_fully_replicated: true,
+        running_backup: None,
         details: NodeDetails::default(),
     }
 }
@@ -99,15 +99,15 @@ impl Scene {
                         store_id: "s".into(),
                         generation: generation(),
                         previous: None,
-                        founder: Some(PeerId(1)),
+                        bootstrapper: Some(PeerId(1)),
                         stage: Stage::Member,
                         recovery_claim: Default::default(),
                         rejoin: Default::default(),
                         survivors: Default::default(),
-                        held: None,
-                        behind: Default::default(),
+                        stopped_for_claim: None,
+                        stale_peers: Default::default(),
                         restore: false,
-                        ended: None,
+                        final_backup: None,
                     }),
                     joined: true,
                     collections: true,
@@ -118,19 +118,19 @@ impl Scene {
                 dns: Dns::NotConfigured,
                 peers: BTreeMap::new(),
                 crash_loop: None,
-                child: Child::Running(Observed::Known(Qdrant {
+                qdrant_process: QdrantProcess::Running(Observed::Known(Qdrant {
                     peer_id: PeerId(1),
-                    leads: false,
+                    is_leader: false,
                     has_leader: true,
                     is_voter: true,
                     peers: peers(1..=3),
                     consensus_stopped: false,
                     ready: true,
                     cluster_identity: Observed::Known(None),
-                    commits: None,
-                    commit: 9,
+                    can_commit: None,
+                    commit_index: 9,
                     orders: Observed::Known(Default::default()),
-                    restored: Observed::Unknown("not asked for".to_owned()),
+                    is_restore_finished: Observed::Unknown("not asked for".to_owned()),
                 })),
             },
             collections: Observed::Known(BTreeMap::new()),
@@ -158,13 +158,13 @@ impl Scene {
     }
 
     fn qdrant(&mut self, change: impl FnOnce(&mut Qdrant)) {
-        if let Child::Running(Observed::Known(qdrant)) = &mut self.seen.child {
+        if let QdrantProcess::Running(Observed::Known(qdrant)) = &mut self.seen.qdrant_process {
             change(qdrant);
         }
     }
 
     /// Sets the replicas of shard `c/0`, each as a peer id and whether it is Active.
-    fn copies(&mut self, factor: u32, copies: &[(u64, bool)]) {
+    fn copies(&mut self, replication_factor: u32, copies: &[(u64, bool)]) {
         let copy = |active| Replica {
             state: match active {
                 true => ReplicaState::Active,
@@ -183,7 +183,7 @@ impl Scene {
                 .collect(),
         };
         let collection = Collection {
-            factor,
+            replication_factor,
             busy_with: None,
             shards: [(ShardId(0), shard)].into(),
             transfers: Vec::new(),
@@ -198,9 +198,9 @@ impl Scene {
             shard: ShardId(0),
             from: PeerId(1),
             to: PeerId(2),
-            sync: false,
-            files: false,
-            stalled: Duration::ZERO,
+            keeps_source: false,
+            is_snapshot: false,
+            stalled_for: Duration::ZERO,
         };
         if let Observed::Known(all) = &mut self.collections
             && let Some(Observed::Known(there)) = all.get_mut(&CollectionName::from("c"))
@@ -211,18 +211,18 @@ impl Scene {
 
     fn decide(&mut self) -> HandOverDecision {
         let decide = HandOverInput {
-            seen: &self.seen,
+            observation: &self.seen,
             collections: &self.collections,
-            held: self.held,
-            lingers: self.lingers,
+            is_controller_paused: self.held,
+            is_lingering: self.lingers,
             backup_is_due: self.backup_is_due,
-            passed: STEP,
+            elapsed: STEP,
         };
-        self.handover.verdict(&settings(), decide)
+        self.handover.decide(&settings(), decide)
     }
 
     fn short(&self) -> Vec<String> {
-        let short = short_shards(&settings(), &self.seen, &self.collections);
+        let short = under_replicated_shards(&settings(), &self.seen, &self.collections);
         short.iter().map(ToString::to_string).collect()
     }
 }
@@ -279,10 +279,11 @@ fn is_done_once_the_cluster_no_longer_lists_the_peer() {
 fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
     let removed = || {
         let mut scene = Scene::new();
-        scene.seen.child = Child::Running(Observed::Unknown("it is suspended".to_owned()));
+        scene.seen.qdrant_process =
+            QdrantProcess::Running(Observed::Unknown("it is suspended".to_owned()));
         for n in [2, 3] {
             scene.report_from(n, |report| {
-                (report.leads, report.peers) = (false, peers([2, 3]))
+                (report.is_leader, report.peers) = (false, peers([2, 3]))
             });
         }
         scene
@@ -295,20 +296,20 @@ fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
 
     // The leader still lists this peer, so the followers' reports may predate its join.
     let mut listed_by_leader = removed();
-    listed_by_leader.report_from(4, |report| report.leads = true);
+    listed_by_leader.report_from(4, |report| report.is_leader = true);
     assert_eq!(listed_by_leader.decide(), HandOverDecision::Wait);
     let mut answering = removed();
-    answering.seen.child = Scene::new().seen.child;
+    answering.seen.qdrant_process = Scene::new().seen.qdrant_process;
     assert_eq!(answering.decide(), HandOverDecision::Wait);
 }
 
 #[test]
 fn a_non_member_does_not_wait() {
     let mut scene = Scene::new();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::NoPeer)
+        HandOverDecision::Abandon(HandOverFailure::NoPeer)
     );
     let mut scene = Scene::new();
     if let Some(label) = &mut scene.seen.disk.label {
@@ -316,30 +317,30 @@ fn a_non_member_does_not_wait() {
     }
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::NoPeer)
+        HandOverDecision::Abandon(HandOverFailure::NoPeer)
     );
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.peers = peers([1]));
     scene.seen.peers.clear();
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::Alone)
+        HandOverDecision::Abandon(HandOverFailure::Alone)
     );
     // The other nodes can still take over from an unresponsive Qdrant.
     let mut scene = Scene::new();
-    scene.seen.child = Child::Running(Observed::Unknown("slow".to_owned()));
+    scene.seen.qdrant_process = QdrantProcess::Running(Observed::Unknown("slow".to_owned()));
     assert_eq!(scene.decide(), HandOverDecision::Wait);
 }
 
 #[test]
 fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
     let mut scene = Scene::new();
-    scene.report_from(2, |report| report.details.ending = true);
+    scene.report_from(2, |report| report.details.is_stopping = true);
     assert_eq!(scene.decide(), HandOverDecision::Wait);
-    scene.report_from(3, |report| report.details.ending = true);
+    scene.report_from(3, |report| report.details.is_stopping = true);
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
+        HandOverDecision::Abandon(HandOverFailure::AllStopping)
     );
     assert_eq!(scene.short(), ["c/0 has 0 of 3 replicas elsewhere"]);
     let mut scene = Scene::new();
@@ -352,7 +353,7 @@ fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
     assert_eq!(scene.decide(), HandOverDecision::Wait);
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::NobodyAnswers)
+        HandOverDecision::Abandon(HandOverFailure::NoPeerReachable)
     );
 }
 
@@ -360,22 +361,22 @@ fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
 fn waits_for_an_election_but_not_for_a_lost_quorum() {
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.has_leader = false);
-    let rounds = ELECTION.as_secs();
+    let rounds = ELECTION_TIME.as_secs();
     for _ in 0..rounds {
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::NoConsensus)
+        HandOverDecision::Abandon(HandOverFailure::NoConsensus)
     );
     // An election that finishes in time resets the no-consensus timer.
     let mut scene = Scene::new();
     for _ in 0..3 {
-        scene.qdrant(|qdrant| qdrant.commits = Some(false));
+        scene.qdrant(|qdrant| qdrant.can_commit = Some(false));
         for _ in 0..rounds {
             assert_eq!(scene.decide(), HandOverDecision::Wait);
         }
-        scene.qdrant(|qdrant| qdrant.commits = Some(true));
+        scene.qdrant(|qdrant| qdrant.can_commit = Some(true));
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
 }
@@ -386,23 +387,23 @@ fn does_not_wait_for_a_paused_controller() {
     scene.held = true;
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::Held)
+        HandOverDecision::Abandon(HandOverFailure::ControllerPaused)
     );
 }
 
 #[test]
 fn the_last_remaining_peer_does_not_count_as_removed() {
     let mut scene = Scene::new();
-    scene.report_from(2, |report| report.details.ending = true);
+    scene.report_from(2, |report| report.details.is_stopping = true);
     scene.seen.peers.remove(&address(3));
     // The other peers were removed, but one of them is still reachable.
     scene.qdrant(|qdrant| {
         qdrant.peers = peers([1]);
-        qdrant.leads = true;
+        qdrant.is_leader = true;
     });
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::Alone)
+        HandOverDecision::Abandon(HandOverFailure::Alone)
     );
     // Finally this peer has removed itself from Raft too.
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
@@ -411,13 +412,13 @@ fn the_last_remaining_peer_does_not_count_as_removed() {
 
 #[test]
 fn a_full_shutdown_is_accepted_immediately_only_if_every_listed_peer_reports_it() {
-    let ends = |report: &mut NodeReport| report.details.ending = true;
+    let ends = |report: &mut NodeReport| report.details.is_stopping = true;
     let mut scene = Scene::new();
     scene.report_from(2, ends);
     scene.report_from(3, ends);
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
+        HandOverDecision::Abandon(HandOverFailure::AllStopping)
     );
     // The third peer may still be serving; its response may just have been lost.
     let mut scene = Scene::new();
@@ -428,7 +429,7 @@ fn a_full_shutdown_is_accepted_immediately_only_if_every_listed_peer_reports_it(
     }
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
+        HandOverDecision::Abandon(HandOverFailure::AllStopping)
     );
 }
 
@@ -461,15 +462,15 @@ fn waits_for_an_only_replica_if_the_replication_factor_is_higher() {
     for _ in 0..12 {
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
-    let HandOverDecision::GiveUp(HandOverHopeless::OnlyCopies(shards)) = scene.decide() else {
+    let HandOverDecision::Abandon(HandOverFailure::OnlyReplicas(shards)) = scene.decide() else {
         panic!("{:?}", scene.decide());
     };
     assert_eq!(shards.len(), 1);
     // A replica does not count if its task is stopping or its Qdrant is down.
     scene.copies(2, &[(1, true), (2, true)]);
-    scene.report_from(2, |report| report.details.ending = true);
+    scene.report_from(2, |report| report.details.is_stopping = true);
     assert_eq!(scene.short(), ["c/0 has 0 of 2 replicas elsewhere"]);
-    scene.report_from(2, |report| report.serves = false);
+    scene.report_from(2, |report| report.is_serving = false);
     assert_eq!(scene.short(), ["c/0 has 0 of 2 replicas elsewhere"]);
     scene.report_from(2, |_| ());
     assert_eq!(scene.short(), ["c/0 has 1 of 2 replicas elsewhere"]);
@@ -495,7 +496,7 @@ fn a_move_of_the_only_replica_yields_to_a_final_backup() {
     scene.moves(true);
     assert_eq!(
         scene.decide(),
-        HandOverDecision::GiveUp(HandOverHopeless::TooSlow)
+        HandOverDecision::Abandon(HandOverFailure::TooSlow)
     );
     scene.backup_is_due = false;
     assert_eq!(scene.decide(), HandOverDecision::Wait);
@@ -512,32 +513,35 @@ fn a_move_of_the_only_replica_yields_to_a_final_backup() {
 fn the_heartbeat_record_is_kept_while_other_peers_still_list_the_peer() {
     let mut scene = Scene::new();
     let out = HandOverDecision::Done { quiet: true };
-    assert!(!is_missed(Some(&out), &scene.seen));
-    assert!(!is_missed(
-        Some(&HandOverDecision::GiveUp(HandOverHopeless::Alone)),
+    assert!(!may_still_be_in_raft(Some(&out), &scene.seen));
+    assert!(!may_still_be_in_raft(
+        Some(&HandOverDecision::Abandon(HandOverFailure::Alone)),
         &scene.seen
     ));
     for short in [
         Some(HandOverDecision::Wait),
-        Some(HandOverDecision::GiveUp(HandOverHopeless::Held)),
-        Some(HandOverDecision::GiveUp(HandOverHopeless::NoConsensus)),
-        Some(HandOverDecision::GiveUp(HandOverHopeless::NobodyAnswers)),
-        Some(HandOverDecision::GiveUp(HandOverHopeless::AllEnd)),
+        Some(HandOverDecision::Abandon(HandOverFailure::ControllerPaused)),
+        Some(HandOverDecision::Abandon(HandOverFailure::NoConsensus)),
+        Some(HandOverDecision::Abandon(HandOverFailure::NoPeerReachable)),
+        Some(HandOverDecision::Abandon(HandOverFailure::AllStopping)),
         None,
     ] {
-        assert!(is_missed(short.as_ref(), &scene.seen), "{short:?}");
+        assert!(
+            may_still_be_in_raft(short.as_ref(), &scene.seen),
+            "{short:?}"
+        );
     }
     // A Qdrant that is waiting to be restarted is still a Raft peer, unless it never joined.
-    let resting = HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
-    assert!(is_missed(Some(&resting), &scene.seen));
+    let resting = HandOverDecision::Abandon(HandOverFailure::NoPeer);
+    assert!(may_still_be_in_raft(Some(&resting), &scene.seen));
     scene.seen.disk.joined = false;
-    assert!(!is_missed(Some(&resting), &scene.seen));
+    assert!(!may_still_be_in_raft(Some(&resting), &scene.seen));
 }
 
 fn is_shut(report: &mut NodeReport) {
-    report.leads = false;
-    report.details.ending = true;
-    report.details.shut = Some(700);
+    report.is_leader = false;
+    report.details.is_stopping = true;
+    report.details.closed_for = Some(700);
 }
 
 /// All tasks are stopping and no longer serve clients, and the local Qdrant is the leader.
@@ -546,7 +550,7 @@ fn shut() -> Scene {
     for n in [2, 3] {
         scene.report_from(n, is_shut);
     }
-    scene.qdrant(|qdrant| qdrant.leads = true);
+    scene.qdrant(|qdrant| qdrant.is_leader = true);
     scene
 }
 
@@ -562,14 +566,14 @@ fn us() -> ClosedNode {
 
 impl Scene {
     fn together(&self, together: &mut SharedShutdown) -> Last {
-        together.verdict(&settings(), &self.seen, us(), STEP)
+        together.decide(&settings(), &self.seen, us(), STEP)
     }
 }
 
 #[test]
 fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
     let made = shut().together(&mut SharedShutdown::default());
-    let Last::Make(Participants { peers, absent }) = made else {
+    let Last::MakeBackup(Participants { peers, absent }) = made else {
         panic!("{made:?}")
     };
     assert_eq!(
@@ -582,31 +586,37 @@ fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
     type Change = fn(&mut Scene);
     let cases: [(Change, SharedBackupWaits); 6] = [
         (
-            |s| s.seen.child = Child::Running(Observed::Unknown("it starts".to_owned())),
-            SharedBackupWaits::Starts,
+            |s| {
+                s.seen.qdrant_process =
+                    QdrantProcess::Running(Observed::Unknown("it starts".to_owned()))
+            },
+            SharedBackupWaits::QdrantStarting,
         ),
-        (|s| s.seen.child = Child::Stopped, SharedBackupWaits::Starts),
         (
-            |s| s.qdrant(|q| q.leads = false),
+            |s| s.seen.qdrant_process = QdrantProcess::Stopped,
+            SharedBackupWaits::QdrantStarting,
+        ),
+        (
+            |s| s.qdrant(|q| q.is_leader = false),
             SharedBackupWaits::NotOurs,
         ),
         (
-            |s| s.qdrant(|q| q.commits = Some(false)),
+            |s| s.qdrant(|q| q.can_commit = Some(false)),
             SharedBackupWaits::NotOurs,
         ),
         // The peer is still serving clients, whether or not it is stopping.
         (
-            |s| s.report_from(3, |h| h.details.ending = true),
-            SharedBackupWaits::Open(PeerId(3)),
+            |s| s.report_from(3, |h| h.details.is_stopping = true),
+            SharedBackupWaits::PeerOpenToClients(PeerId(3)),
         ),
         (
             |s| {
                 s.report_from(3, |report| {
                     is_shut(report);
-                    report.serves = false;
+                    report.is_serving = false;
                 });
             },
-            SharedBackupWaits::Silent(PeerId(3)),
+            SharedBackupWaits::Unreachable(PeerId(3)),
         ),
     ];
     for (change, why) in cases {
@@ -622,31 +632,43 @@ fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
 #[test]
 fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
     let mut scene = shut();
-    scene.qdrant(|qdrant| qdrant.leads = false);
+    scene.qdrant(|qdrant| qdrant.is_leader = false);
     scene.report_from(2, |report| {
         is_shut(report);
-        report.leads = true;
+        report.is_leader = true;
         report.peers = peers([2, 3]);
     });
-    assert_eq!(scene.together(&mut SharedShutdown::default()), Last::Out);
+    assert_eq!(
+        scene.together(&mut SharedShutdown::default()),
+        Last::RemovedFromCluster
+    );
     let mut knows = shut();
     knows.qdrant(|qdrant| {
         qdrant.peers = peers([1]);
         qdrant.consensus_stopped = true;
     });
-    assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
+    assert_eq!(
+        knows.together(&mut SharedShutdown::default()),
+        Last::RemovedFromCluster
+    );
     // Even when no other task is reachable, the task still knows that it was removed from Raft.
     knows.seen.peers.clear();
-    assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
+    assert_eq!(
+        knows.together(&mut SharedShutdown::default()),
+        Last::RemovedFromCluster
+    );
 }
 
 #[test]
 fn waits_for_a_serving_member_even_if_raft_does_not_list_it() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.peers = peers([1, 2]));
-    scene.report_from(3, |report| report.details.ending = true);
+    scene.report_from(3, |report| report.details.is_stopping = true);
     let waits = scene.together(&mut SharedShutdown::default());
-    assert_eq!(waits, Last::Wait(SharedBackupWaits::Open(PeerId(3))));
+    assert_eq!(
+        waits,
+        Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)))
+    );
 }
 
 #[test]
@@ -654,7 +676,7 @@ fn does_not_wait_for_a_new_member_that_serves_no_clients() {
     let mut scene = shut();
     scene.report_from(4, |report| report.details.ready = false);
     let made = scene.together(&mut SharedShutdown::default());
-    let Last::Make(Participants { peers, absent }) = made else {
+    let Last::MakeBackup(Participants { peers, absent }) = made else {
         panic!("{made:?}")
     };
     assert_eq!(peers.len(), 3);
@@ -664,25 +686,28 @@ fn does_not_wait_for_a_new_member_that_serves_no_clients() {
 #[test]
 fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     let mut scene = shut();
-    scene.qdrant(|qdrant| qdrant.leads = false);
+    scene.qdrant(|qdrant| qdrant.is_leader = false);
     scene.report_from(3, |report| report.details.ready = true);
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
-        let open = Last::Wait(SharedBackupWaits::Open(PeerId(3)));
+        let open = Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)));
         assert_eq!(scene.together(&mut together), open);
     }
-    assert_eq!(scene.together(&mut together), Last::GoesOn(PeerId(3)));
-    scene.qdrant(|qdrant| qdrant.leads = true);
+    assert_eq!(
+        scene.together(&mut together),
+        Last::ClusterContinues(PeerId(3))
+    );
+    scene.qdrant(|qdrant| qdrant.is_leader = true);
     // If the ready member just receives its stop signal late, the final backup is still made.
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
         assert_eq!(
             scene.together(&mut together),
-            Last::Wait(SharedBackupWaits::Open(PeerId(3)))
+            Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)))
         );
     }
     scene.report_from(3, is_shut);
-    assert!(matches!(scene.together(&mut together), Last::Make(_)));
+    assert!(matches!(scene.together(&mut together), Last::MakeBackup(_)));
 }
 
 #[test]
@@ -690,7 +715,7 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
     let left = |of: std::ops::RangeInclusive<u64>| {
         let mut scene = shut();
         scene.qdrant(|qdrant| {
-            qdrant.leads = false;
+            qdrant.is_leader = false;
             qdrant.peers = peers(of);
         });
         scene.seen.peers.remove(&address(3));
@@ -707,7 +732,10 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
-    assert_eq!(scene.together(&mut together), Last::Left(PeerId(1)));
+    assert_eq!(
+        scene.together(&mut together),
+        Last::OnlyOtherPeerDead(PeerId(1))
+    );
     // In a cluster of three, the two other peers may have committed changes without this peer.
     let mut three = left(1..=3);
     three.seen.peers.remove(&address(2));
@@ -726,11 +754,11 @@ fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
         let mut scene = shut();
         scene.seen.peers.insert(address(3), probe);
         let mut together = SharedShutdown::default();
-        let waits = Last::Wait(SharedBackupWaits::Silent(PeerId(3)));
+        let waits = Last::Wait(SharedBackupWaits::Unreachable(PeerId(3)));
         for _ in 0..8 {
             assert_eq!(scene.together(&mut together), waits);
         }
-        assert!(matches!(scene.together(&mut together), Last::Make(_)));
+        assert!(matches!(scene.together(&mut together), Last::MakeBackup(_)));
     }
 }
 
@@ -739,7 +767,7 @@ fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
     let mut scene = shut();
     scene.seen.peers.remove(&address(3));
     let mut together = SharedShutdown::default();
-    let waits = Last::Wait(SharedBackupWaits::Silent(PeerId(3)));
+    let waits = Last::Wait(SharedBackupWaits::Unreachable(PeerId(3)));
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
@@ -749,7 +777,7 @@ fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
         assert_eq!(scene.together(&mut together), waits);
     }
     let made = scene.together(&mut together);
-    let Last::Make(Participants { peers, absent }) = made else {
+    let Last::MakeBackup(Participants { peers, absent }) = made else {
         panic!("{made:?}")
     };
     assert_eq!(peers.len(), 2);

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use planner::ids::{GenerationId, PeerId};
-use planner::observation::{Child, Disk, Dns, Observation, Probe};
+use planner::observation::{Disk, Dns, Observation, Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    ControllerOrders, DataLabel, DrainOrder, DrainReason, FORMAT, NodeDetails, NodeReport,
-    NodeState, RejoinMark, Stage, WantedService,
+    ControllerOrders, DataLabel, DesiredService, DrainOrder, DrainReason, FORMAT, NodeDetails,
+    NodeReport, NodeState, PendingRejoin, Stage,
 };
 use planner::shutdown::protection::{
-    NoProtectionReason, ProtectionReason, WantedProtection, wanted_protection,
+    DesiredProtection, NoProtectionReason, ProtectionReason, desired_protection,
 };
 
-const EMPTY: WantedProtection = WantedProtection::Free(NoProtectionReason::Empty);
-const PEER: WantedProtection = WantedProtection::Protect(ProtectionReason::Peer);
-const NONE_WANTED: WantedProtection = WantedProtection::Free(NoProtectionReason::NoneWanted);
+const EMPTY: DesiredProtection = DesiredProtection::Unprotect(NoProtectionReason::Empty);
+const PEER: DesiredProtection = DesiredProtection::Protect(ProtectionReason::Peer);
+const NONE_WANTED: DesiredProtection =
+    DesiredProtection::Unprotect(NoProtectionReason::DesiredCountIsZero);
 
 fn seen(stage: Option<Stage>, joined: bool) -> Observation {
     let generation = GenerationId {
@@ -25,7 +26,7 @@ fn seen(stage: Option<Stage>, joined: bool) -> Observation {
     };
     let label = stage.map(|stage| DataLabel {
         stage,
-        ..DataLabel::founding("s".into(), generation, None, false)
+        ..DataLabel::bootstrapping("s".into(), generation, None, false)
     });
     Observation {
         disk: Disk {
@@ -37,7 +38,7 @@ fn seen(stage: Option<Stage>, joined: bool) -> Observation {
         store: Observed::Unknown("not read".to_owned()),
         dns: Dns::NotConfigured,
         peers: BTreeMap::new(),
-        child: Child::Running(Observed::Unknown("loading".to_owned())),
+        qdrant_process: QdrantProcess::Running(Observed::Unknown("loading".to_owned())),
         crash_loop: None,
     }
 }
@@ -45,12 +46,12 @@ fn seen(stage: Option<Stage>, joined: bool) -> Observation {
 #[test]
 fn a_rejoining_survivor_is_protected_before_raft_admits_it() {
     let mut going_over = seen(Some(Stage::Joining), false);
-    let asks = |seen: &Observation| wanted_protection(&"task-1".into(), "vectors", seen, None);
+    let asks = |seen: &Observation| desired_protection(&"task-1".into(), "vectors", seen, None);
     assert_eq!(asks(&going_over), EMPTY);
     if let Some(label) = &mut going_over.disk.label {
-        label.rejoin = Some(RejoinMark {
-            left: [PeerId(8)].into(),
-            commit: None,
+        label.rejoin = Some(PendingRejoin {
+            departed_voters: [PeerId(8)].into(),
+            commit_index: None,
         });
     }
     assert_eq!(asks(&going_over), PEER);
@@ -60,15 +61,15 @@ fn member() -> Observation {
     seen(Some(Stage::Member), true)
 }
 
-fn ask(seen: &Observation) -> WantedProtection {
-    wanted_protection(&"us".into(), "vectors", seen, None)
+fn ask(seen: &Observation) -> DesiredProtection {
+    desired_protection(&"us".into(), "vectors", seen, None)
 }
 
-fn wants(tasks: u32) -> WantedService {
-    WantedService {
+fn wants(tasks: u32) -> DesiredService {
+    DesiredService {
         revision: "qdrant:1".to_owned(),
         tasks,
-        full: false,
+        is_at_capacity: false,
         keeps_unready_tasks: false,
         deployments: None,
     }
@@ -78,7 +79,7 @@ fn wants(tasks: u32) -> WantedService {
 fn report_from(
     seen: &mut Observation,
     at: u8,
-    wanted: Option<WantedService>,
+    desired_service: Option<DesiredService>,
     orders: Option<ControllerOrders>,
 ) {
     let report = NodeReport {
@@ -90,17 +91,17 @@ fn report_from(
         generation: None,
         quarantined: false,
         uri: String::new(),
-        leads: true,
+        is_leader: true,
         verified: true,
         peers: Default::default(),
         peer_id: None,
-        serves: true,
+        is_serving: true,
         zone: None,
-        hears: Default::default(),
-        complete: false,
-        backup: None,
+        reachable_peers: Default::default(),
+        is_fully_replicated: false,
+        running_backup: None,
         details: NodeDetails {
-            wanted,
+            desired_service,
             ..NodeDetails::default()
         },
     };
@@ -115,8 +116,8 @@ fn report_from(
 fn leaving(task: &str, peer: u64, released: bool) -> Option<ControllerOrders> {
     Some(ControllerOrders {
         format: FORMAT,
-        grant: None,
-        leaving: Some(DrainOrder {
+        admission: None,
+        drain: Some(DrainOrder {
             task: task.into(),
             peer: PeerId(peer),
             why: DrainReason::Surplus,
@@ -137,7 +138,7 @@ fn a_peer_is_protected_and_an_empty_task_is_not() {
     quarantined.disk.quarantined = true;
     assert_eq!(
         ask(&quarantined),
-        WantedProtection::Protect(ProtectionReason::QuarantinedData)
+        DesiredProtection::Protect(ProtectionReason::QuarantinedData)
     );
 }
 
@@ -147,7 +148,7 @@ fn a_drained_task_is_not_protected_although_its_qdrant_keeps_serving() {
     report_from(&mut released, 1, None, leaving("us", 7, true));
     assert_eq!(
         ask(&released),
-        WantedProtection::Free(NoProtectionReason::Drained)
+        DesiredProtection::Unprotect(NoProtectionReason::Drained)
     );
     for (task, peer, done) in [("us", 7, false), ("other", 7, true), ("us", 8, true)] {
         report_from(&mut released, 1, None, leaving(task, peer, done));
@@ -158,7 +159,7 @@ fn a_drained_task_is_not_protected_although_its_qdrant_keeps_serving() {
 #[test]
 fn a_desired_count_of_zero_ends_protection_unless_a_task_disagrees() {
     let told = |seen: &Observation, tasks| {
-        wanted_protection(&"us".into(), "vectors", seen, Some(&wants(tasks)))
+        desired_protection(&"us".into(), "vectors", seen, Some(&wants(tasks)))
     };
     let mut seen = member();
     assert_eq!(told(&seen, 0), NONE_WANTED);

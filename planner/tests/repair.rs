@@ -28,8 +28,8 @@ mod depth;
 mod draining;
 #[path = "repair/ecs.rs"]
 mod ecs;
-#[path = "repair/extra_copies.rs"]
-mod extra_copies;
+#[path = "repair/extra_replicas.rs"]
+mod extra_replicas;
 #[path = "repair/fresh.rs"]
 mod fresh;
 #[path = "repair/guards.rs"]

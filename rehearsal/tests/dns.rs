@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use entrypoint::platform::discovery::{Answer, RecordKind, Resolver, ResolverConfig};
+use entrypoint::platform::discovery::{DnsAnswer, RecordKind, Resolver, ResolverConfig};
 use rehearsal::dns::{Mode, Registry, Server, Unregistered};
 
 const SERVICE: &str = "qdrant.cluster.local";
@@ -40,7 +40,7 @@ impl Lab {
         resolver(name, kind, self.server.address(), LONG_TIMEOUT)
     }
 
-    async fn ask(&self, kind: RecordKind) -> Answer {
+    async fn ask(&self, kind: RecordKind) -> DnsAnswer {
         self.resolver(SERVICE, kind).lookup().await
     }
 
@@ -74,18 +74,18 @@ async fn each_failure_is_distinguished_for_both_record_types() {
     lab.fill(2);
     for kind in [RecordKind::A, RecordKind::Srv] {
         for (mode, expected) in [
-            (Mode::NxDomain, Answer::NxDomain),
-            (Mode::Empty, Answer::NoRecords),
-            (Mode::ServFail, Answer::ServFail),
-            (Mode::Refused, Answer::Refused),
-            (Mode::Normal, Answer::Addresses(vec![ip(1), ip(2)])),
+            (Mode::NxDomain, DnsAnswer::NxDomain),
+            (Mode::Empty, DnsAnswer::NoRecords),
+            (Mode::ServFail, DnsAnswer::ServFail),
+            (Mode::Refused, DnsAnswer::Refused),
+            (Mode::Normal, DnsAnswer::Addresses(vec![ip(1), ip(2)])),
         ] {
             lab.registry.change(|b| b.mode = mode);
             assert_eq!(lab.ask(kind).await, expected, "{kind:?} {mode:?}");
         }
         lab.registry.change(|b| b.mode = Mode::Silent);
         let impatient = resolver(SERVICE, kind, lab.server.address(), SHORT_TIMEOUT);
-        assert_eq!(impatient.lookup().await, Answer::Timeout, "{kind:?}");
+        assert_eq!(impatient.lookup().await, DnsAnswer::Timeout, "{kind:?}");
         assert!(lab.registry.counts().silent > 0, "nothing was asked");
     }
 }
@@ -96,10 +96,10 @@ async fn an_empty_service_is_a_successful_lookup() {
     for kind in [RecordKind::A, RecordKind::Srv] {
         lab.registry
             .change(|b| b.unregistered = Unregistered::NxDomain);
-        assert_eq!(lab.ask(kind).await, Answer::NxDomain);
+        assert_eq!(lab.ask(kind).await, DnsAnswer::NxDomain);
         lab.registry
             .change(|b| b.unregistered = Unregistered::NoRecords);
-        assert_eq!(lab.ask(kind).await, Answer::NoRecords);
+        assert_eq!(lab.ask(kind).await, DnsAnswer::NoRecords);
     }
 }
 
@@ -111,13 +111,13 @@ async fn nothing_is_cached_regardless_of_ttl() {
         b.negative_ttl = FOREVER;
     });
     let resolver = lab.resolver(SERVICE, RecordKind::A);
-    assert_eq!(resolver.lookup().await, Answer::NxDomain);
+    assert_eq!(resolver.lookup().await, DnsAnswer::NxDomain);
     lab.fill(1);
-    assert_eq!(resolver.lookup().await, Answer::Addresses(vec![ip(1)]));
+    assert_eq!(resolver.lookup().await, DnsAnswer::Addresses(vec![ip(1)]));
     lab.fill(2);
     assert_eq!(
         resolver.lookup().await,
-        Answer::Addresses(vec![ip(1), ip(2)])
+        DnsAnswer::Addresses(vec![ip(1), ip(2)])
     );
     assert_eq!(resolver.lookup().await.addresses().len(), 2);
     assert_eq!(lab.registry.counts().a, 4);
@@ -129,9 +129,12 @@ async fn long_answers_come_by_tcp() {
     let lab = Lab::new().await;
     let all = lab.fill(200);
     lab.registry.change(|b| b.max_answers = 1000);
-    assert_eq!(lab.ask(RecordKind::A).await, Answer::Addresses(all.clone()));
+    assert_eq!(
+        lab.ask(RecordKind::A).await,
+        DnsAnswer::Addresses(all.clone())
+    );
     assert_eq!(lab.registry.counts().tcp, 1, "200 records fit into UDP?");
-    assert_eq!(lab.ask(RecordKind::Srv).await, Answer::Addresses(all));
+    assert_eq!(lab.ask(RecordKind::Srv).await, DnsAnswer::Addresses(all));
     lab.registry.change(|b| b.truncate = true);
     lab.registry.change(|b| b.max_answers = 8);
     let answer = lab.ask(RecordKind::Srv).await;
@@ -155,14 +158,14 @@ async fn own_and_foreign_addresses_are_given_and_impossible_ones_left_out() {
         let resolver = lab.resolver(SERVICE, kind);
         assert_eq!(
             resolver.lookup().await,
-            Answer::Addresses(vec![ip(1), foreign])
+            DnsAnswer::Addresses(vec![ip(1), foreign])
         );
         assert_eq!(resolver.ignored(), broken);
     }
     lab.registry.deregister("t1");
     lab.registry.change(|b| b.foreign.truncate(1));
     let answer = lab.ask(RecordKind::A).await;
-    assert!(matches!(answer, Answer::Other(_)), "{answer:?}");
+    assert!(matches!(answer, DnsAnswer::Other(_)), "{answer:?}");
 }
 
 #[tokio::test]
@@ -171,10 +174,13 @@ async fn ipv6_only_tasks_are_found_and_dual_stack_means_ipv4() {
     let v6: IpAddr = "fd00::7".parse().unwrap();
     lab.registry.register("t1", v6).unwrap();
     for kind in [RecordKind::A, RecordKind::Srv] {
-        assert_eq!(lab.ask(kind).await, Answer::Addresses(vec![v6]));
+        assert_eq!(lab.ask(kind).await, DnsAnswer::Addresses(vec![v6]));
     }
     lab.registry.register("t2", ip(2)).unwrap();
-    assert_eq!(lab.ask(RecordKind::A).await, Answer::Addresses(vec![ip(2)]));
+    assert_eq!(
+        lab.ask(RecordKind::A).await,
+        DnsAnswer::Addresses(vec![ip(2)])
+    );
 }
 
 /// A client queried a task's name before it was registered, and the resolver cached the negative answer.
@@ -184,14 +190,14 @@ async fn a_target_in_the_negative_cache_makes_the_answer_incomplete() {
     lab.fill(1);
     lab.registry.change(|b| b.negative_cache = Some(FOREVER));
     let early = lab.resolver(&format!("t2.{SERVICE}"), RecordKind::A);
-    assert_eq!(early.lookup().await, Answer::NxDomain);
+    assert_eq!(early.lookup().await, DnsAnswer::NxDomain);
     lab.fill(2);
     let answer = lab.ask(RecordKind::Srv).await;
-    assert!(!answer.arrived(), "{answer:?}");
+    assert!(!answer.is_complete(), "{answer:?}");
     assert_eq!(answer.addresses(), [ip(1)]);
     assert!(answer.to_string().contains("t2."), "{answer}");
     lab.registry.clear_caches();
-    assert!(lab.ask(RecordKind::Srv).await.arrived());
+    assert!(lab.ask(RecordKind::Srv).await.is_complete());
 }
 
 #[tokio::test]
@@ -216,14 +222,14 @@ async fn zones_may_differ_and_an_address_can_be_rebound() {
     lab.registry
         .change_view("zone-b", |b| b.mode = Mode::ServFail);
     let in_b = resolver(SERVICE, RecordKind::A, address, LONG_TIMEOUT);
-    assert_eq!(in_b.lookup().await, Answer::ServFail);
+    assert_eq!(in_b.lookup().await, DnsAnswer::ServFail);
     assert_eq!(lab.ask(RecordKind::A).await.addresses(), [ip(1)]);
     assert_eq!(lab.registry.view_counts("zone-a").serv_fail, 0);
     assert!(lab.registry.view_counts("zone-b").serv_fail > 0);
 
     other.stop().await;
     let impatient = resolver(SERVICE, RecordKind::A, address, SHORT_TIMEOUT);
-    assert_eq!(impatient.lookup().await, Answer::Timeout);
+    assert_eq!(impatient.lookup().await, DnsAnswer::Timeout);
     lab.registry.change(|b| b.mode = Mode::Normal);
     let _again = Server::bind(address, lab.registry.clone(), "zone-b")
         .await

@@ -43,13 +43,13 @@ use crate::restore::loader::ReplicaLoader;
 use crate::restore::request::RestoreRequests;
 use crate::restore::serve_file::FileServer;
 use crate::restore::sources::RestoreSources;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// State shared by all handlers. The router clones it several times for each request, health checks included.
 type Shared = Arc<Handles>;
 
 struct Handles {
-    shared_status: watch::Receiver<SharedStatus>,
+    shared_state: watch::Receiver<SharedState>,
     keys: Vec<Secret>,
     liveness_timeout: Duration,
     /// The client for the local Qdrant.
@@ -84,7 +84,7 @@ pub(crate) struct BackupHandles {
 /// no authentication, just like Qdrant.
 pub(crate) async fn serve(
     listener: TcpListener,
-    shared_status: watch::Receiver<SharedStatus>,
+    shared_state: watch::Receiver<SharedState>,
     keys: Vec<Secret>,
     liveness_timeout: Duration,
     qdrant: Client,
@@ -100,7 +100,7 @@ pub(crate) async fn serve(
     };
     let wire = Wire::new(connections, tls.as_ref().and_then(Tls::between_tasks));
     let shared = Handles {
-        shared_status,
+        shared_state,
         keys,
         liveness_timeout,
         qdrant,

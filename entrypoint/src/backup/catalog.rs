@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use futures::{StreamExt as _, stream};
-use planner::backup::catalog::{BackupState, KnownBackup};
-use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::backup::request;
 use planner::backup::schedule::ScheduledBackups;
 use planner::backup::verify::plan::VerifiableBackup;
@@ -16,7 +16,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, BackupPlan};
 
 use super::BackupStore;
-use super::store::UNORDERED;
+use super::store::MAX_CONCURRENT_READS;
 
 /// If there are more backups than this, their records are read in parallel. Retention keeps fewer, but a store that is
 /// replicated from another store may still hold deleted backups.
@@ -28,11 +28,11 @@ const RETRY_UNREADABLE: Duration = Duration::from_secs(15);
 
 /// The coarse state of a backup. The catalog tracks how long a backup has been in this state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum BackupStage {
     /// The backup has a tombstone.
     Tombstoned,
     /// The backup has a manifest.
-    Made,
+    Finished,
     /// The backup has neither a manifest nor a tombstone.
     Unfinished,
     /// The backup's directory is empty or unreadable, or belongs to another cluster.
@@ -41,47 +41,49 @@ pub(crate) enum Kind {
 
 /// The context needed to read backups into the catalog.
 #[derive(Clone, Copy)]
-pub(crate) struct Reader<'a> {
+pub(crate) struct CatalogSource<'a> {
     pub backup_store: &'a BackupStore,
     /// The ID of this cluster's store. Backups with another ID are foreign.
-    pub ours: &'a StoreId,
+    pub store_id: &'a StoreId,
     /// The Qdrant version that a restore would use.
-    pub running: &'a str,
+    pub qdrant_version: &'a str,
 }
 
 /// The backups in the store, as of the last read.
 #[derive(Debug, Default)]
 pub(crate) struct BackupCatalog {
     /// The backups, sorted by ID, oldest first.
-    seen: Vec<KnownBackup>,
+    backups: Vec<CatalogedBackup>,
     details: BTreeMap<BackupId, Details>,
     /// Whether to keep each backup's file list, which costs memory and is needed only for verification.
     keeps_files: bool,
     /// When the catalog was last fully loaded; `None` once it has been invalidated.
     loaded: Option<Instant>,
-    unread_since: Option<Instant>,
+    unreadable_since: Option<Instant>,
 }
 
-/// Per-backup information that the planner's [`KnownBackup`] does not hold.
+/// Per-backup information that the planner's [`CatalogedBackup`] does not hold.
 #[derive(Debug)]
 struct Details {
-    kind: Kind,
+    kind: BackupStage,
     /// When this catalog first saw the backup with its current `kind`.
     since: Instant,
     /// What triggered the backup. `None` unless the backup has a plan that this cluster wrote.
     origin: Option<BackupOrigin>,
     /// The token of the manual backup request that triggered this backup, whether or not the backup has finished.
-    asked: Option<Token>,
+    requested: Option<Token>,
     unfinished: Option<BackupPlan>,
     verifiable: Option<VerifiableBackup>,
 }
 
-fn kind(seen: &KnownBackup) -> Kind {
+fn kind(seen: &CatalogedBackup) -> BackupStage {
     match &seen.state {
-        _ if seen.tombstoned => Kind::Tombstoned,
-        BackupState::Made(_) => Kind::Made,
-        BackupState::Unfinished { .. } => Kind::Unfinished,
-        BackupState::Bare | BackupState::Foreign(_) | BackupState::Unread(_) => Kind::Other,
+        _ if seen.tombstoned => BackupStage::Tombstoned,
+        BackupState::Finished(_) => BackupStage::Finished,
+        BackupState::Unfinished { .. } => BackupStage::Unfinished,
+        BackupState::EmptyDirectory | BackupState::Foreign(_) | BackupState::Unreadable(_) => {
+            BackupStage::Other
+        }
     }
 }
 
@@ -97,29 +99,29 @@ impl BackupCatalog {
     /// Creates a catalog and loads all backups into it.
     pub(crate) async fn read(
         backup_store: &BackupStore,
-        ours: &StoreId,
-        running: &str,
+        store_id: &StoreId,
+        qdrant_version: &str,
     ) -> Result<Self> {
         let mut catalog = Self::default();
         catalog
-            .reload(Reader {
+            .reload(CatalogSource {
                 backup_store,
-                ours,
-                running,
+                store_id,
+                qdrant_version,
             })
             .await?;
         Ok(catalog)
     }
 
     /// Reloads all backups. Fails only if they cannot be listed; a read error in one backup is recorded in its
-    /// [`KnownBackup`].
-    pub(crate) async fn reload(&mut self, reader: Reader<'_>) -> Result<()> {
+    /// [`CatalogedBackup`].
+    pub(crate) async fn reload(&mut self, reader: CatalogSource<'_>) -> Result<()> {
         let backups = reader.backup_store.backups().await?;
         self.retain(&backups);
         self.load(reader, backups.into_iter().collect()).await;
-        self.unread_since = self
-            .unread()
-            .map(|_| self.unread_since.unwrap_or_else(Instant::now));
+        self.unreadable_since = self
+            .first_read_error()
+            .map(|_| self.unreadable_since.unwrap_or_else(Instant::now));
         self.mark_fresh();
         Ok(())
     }
@@ -131,22 +133,29 @@ impl BackupCatalog {
 
     /// Given the complete listing `backups`, reads only the backups that are new or may still get a manifest. A
     /// manifest never changes once it is written.
-    pub(crate) async fn read_new(&mut self, reader: Reader<'_>, backups: BTreeSet<BackupId>) {
+    pub(crate) async fn read_new(
+        &mut self,
+        reader: CatalogSource<'_>,
+        backups: BTreeSet<BackupId>,
+    ) {
         self.retain(&backups);
         let is_new = |backup: &BackupId| {
-            let settled = self.find(*backup).ok().and_then(|at| self.seen.get(at));
+            let settled = self.find(*backup).ok().and_then(|at| self.backups.get(at));
             !settled.is_some_and(|seen| {
                 seen.tombstoned
-                    || matches!(seen.state, BackupState::Made(_) | BackupState::Foreign(_))
+                    || matches!(
+                        seen.state,
+                        BackupState::Finished(_) | BackupState::Foreign(_)
+                    )
             })
         };
         let new = backups.into_iter().filter(is_new).collect();
         self.load(reader, new).await;
     }
 
-    async fn load(&mut self, reader: Reader<'_>, backups: Vec<BackupId>) {
+    async fn load(&mut self, reader: CatalogSource<'_>, backups: Vec<BackupId>) {
         let (store, at_once) = match backups.len() > PARALLEL_READ_THRESHOLD {
-            true => (reader.backup_store.unordered(), UNORDERED),
+            true => (reader.backup_store.unordered(), MAX_CONCURRENT_READS),
             false => (reader.backup_store.clone(), 1),
         };
         let mut folders = stream::iter(backups)
@@ -157,13 +166,13 @@ impl BackupCatalog {
         }
     }
 
-    pub(crate) async fn reload_one(&mut self, reader: Reader<'_>, backup: BackupId) {
+    pub(crate) async fn reload_one(&mut self, reader: CatalogSource<'_>, backup: BackupId) {
         self.insert(reader, reader.backup_store.folder(backup).await);
     }
 
-    fn insert(&mut self, reader: Reader<'_>, folder: BackupFolder) {
+    fn insert(&mut self, reader: CatalogSource<'_>, folder: BackupFolder) {
         let backup = folder.id;
-        let mut seen = known_backup(&folder, reader.ours, reader.running);
+        let mut seen = catalog_entry(&folder, reader.store_id, reader.qdrant_version);
         let kind = kind(&seen);
         let before = self.state_of(backup).filter(|(was, _)| *was == kind);
         let since = before.map_or_else(Instant::now, |(_, since)| since);
@@ -171,28 +180,28 @@ impl BackupCatalog {
             *age = since.elapsed();
         }
         // Drop the contents of a backup that is being deleted, to save memory: there may be tens of thousands.
-        if let (true, BackupState::Made(contents)) = (seen.tombstoned, &mut seen.state) {
+        if let (true, BackupState::Finished(contents)) = (seen.tombstoned, &mut seen.state) {
             contents.collections.clear();
-            contents.deleted.clear();
+            contents.deleted_collections.clear();
         }
         let plan = match folder.plan {
-            RecordRead::Good(plan) => Some(plan),
-            RecordRead::Absent | RecordRead::Refused(_) | RecordRead::Unread(_) => None,
+            RecordRead::Valid(plan) => Some(plan),
+            RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => None,
         };
         let ours = plan
             .as_ref()
-            .filter(|plan| plan.source.cluster == *reader.ours);
+            .filter(|plan| plan.source.cluster == *reader.store_id);
         let details = Details {
             kind,
             since,
-            asked: ours.and_then(|plan| Some(plan.asked.as_ref()?.token.clone())),
+            requested: ours.and_then(|plan| Some(plan.requester.as_ref()?.token.clone())),
             origin: plan
                 .as_ref()
-                .filter(|_| kind != Kind::Other)
+                .filter(|_| kind != BackupStage::Other)
                 .map(|plan| plan.origin),
-            unfinished: plan.filter(|_| kind == Kind::Unfinished),
+            unfinished: plan.filter(|_| kind == BackupStage::Unfinished),
             verifiable: match (folder.manifest, folder.verifications) {
-                (RecordRead::Good(manifest), Observed::Known(verifications))
+                (RecordRead::Valid(manifest), Observed::Known(verifications))
                     if self.keeps_files && seen.contents().is_some() =>
                 {
                     Some(VerifiableBackup::of(&manifest, verifications))
@@ -202,17 +211,17 @@ impl BackupCatalog {
         };
         self.details.insert(backup, details);
         match self.find(backup) {
-            Ok(at) => drop(self.seen.splice(at..=at, [seen])),
-            Err(at) => self.seen.insert(at, seen),
+            Ok(at) => drop(self.backups.splice(at..=at, [seen])),
+            Err(at) => self.backups.insert(at, seen),
         }
     }
 
     fn find(&self, backup: BackupId) -> Result<usize, usize> {
-        self.seen.binary_search_by_key(&backup, |seen| seen.id)
+        self.backups.binary_search_by_key(&backup, |seen| seen.id)
     }
 
     fn retain(&mut self, backups: &BTreeSet<BackupId>) {
-        self.seen.retain(|seen| backups.contains(&seen.id));
+        self.backups.retain(|seen| backups.contains(&seen.id));
         self.details.retain(|backup, _| backups.contains(backup));
     }
 
@@ -223,17 +232,18 @@ impl BackupCatalog {
 
     /// Whether the catalog can be used without a reload.
     pub(crate) fn is_fresh(&self, now: Instant) -> bool {
-        let fresh = |at| self.unread_since.is_none() || now.duration_since(at) < RETRY_UNREADABLE;
+        let fresh =
+            |at| self.unreadable_since.is_none() || now.duration_since(at) < RETRY_UNREADABLE;
         self.loaded.is_some_and(fresh)
     }
 
     /// Since when every reload has found an unreadable backup, or `None` if all backups are readable.
-    pub(crate) fn unread_since(&self) -> Option<Instant> {
-        self.unread_since
+    pub(crate) fn unreadable_since(&self) -> Option<Instant> {
+        self.unreadable_since
     }
 
     /// The state of a backup, and when this catalog first saw it in that state.
-    pub(crate) fn state_of(&self, backup: BackupId) -> Option<(Kind, Instant)> {
+    pub(crate) fn state_of(&self, backup: BackupId) -> Option<(BackupStage, Instant)> {
         self.details.get(&backup).map(|it| (it.kind, it.since))
     }
 
@@ -253,22 +263,22 @@ impl BackupCatalog {
     }
 
     /// All backups, oldest first.
-    pub(crate) fn seen(&self) -> &[KnownBackup] {
-        &self.seen
+    pub(crate) fn backups(&self) -> &[CatalogedBackup] {
+        &self.backups
     }
 
     /// Marks a backup as in use by a restore, which protects it from deletion.
     pub(crate) fn mark_in_use(&mut self, backup: BackupId) {
-        for seen in self.seen.iter_mut().filter(|seen| seen.id == backup) {
+        for seen in self.backups.iter_mut().filter(|seen| seen.id == backup) {
             seen.restoring = true;
         }
     }
 
     /// Treats backups from a newer Qdrant version like any other, because an operator has asked to restore them.
     pub(crate) fn take_newer(&mut self) {
-        for seen in &mut self.seen {
-            if let BackupState::Made(contents) = &mut seen.state {
-                contents.newer = None;
+        for seen in &mut self.backups {
+            if let BackupState::Finished(contents) = &mut seen.state {
+                contents.newer_qdrant_version = None;
             }
         }
     }
@@ -279,9 +289,12 @@ impl BackupCatalog {
         let is_manual = |id| {
             self.details
                 .get(&id)
-                .is_some_and(|it| it.origin == Some(BackupOrigin::Hand))
+                .is_some_and(|it| it.origin == Some(BackupOrigin::Manual))
         };
-        let ours = self.seen.iter().filter(|seen| kind(seen) != Kind::Other);
+        let ours = self
+            .backups
+            .iter()
+            .filter(|seen| kind(seen) != BackupStage::Other);
         let mut ours = ours.filter(|seen| !is_manual(seen.id));
         ours.next_back().is_some_and(|newest| {
             !newest
@@ -291,37 +304,37 @@ impl BackupCatalog {
     }
 
     /// The input for scheduling backups. Unknown while any backup is unreadable, because that backup may be the newest.
-    pub(crate) fn taken(&self) -> Observed<ScheduledBackups> {
-        if let Some(why) = self.unread() {
+    pub(crate) fn scheduled_backups(&self) -> Observed<ScheduledBackups> {
+        if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
-        let tombstoned = self.seen.iter().filter(|seen| seen.tombstoned);
+        let tombstoned = self.backups.iter().filter(|seen| seen.tombstoned);
         Observed::Known(ScheduledBackups {
             newest: self.newest(),
-            given_up: tombstoned.map(|seen| seen.id).collect(),
+            abandoned: tombstoned.map(|seen| seen.id).collect(),
         })
     }
 
     /// The input for deciding how to handle a backup request. Unknown while any backup is unreadable, because that
     /// backup may belong to the request.
-    pub(crate) fn asked(&self) -> Observed<request::StoredBackups> {
-        if let Some(why) = self.unread() {
+    pub(crate) fn requested_backups(&self) -> Observed<request::StoredBackups> {
+        if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
         Observed::Known(request::StoredBackups {
-            latest: self.seen.iter().map(|seen| seen.id).max(),
-            asked: self
+            latest: self.backups.iter().map(|seen| seen.id).max(),
+            by_request_token: self
                 .details
                 .iter()
-                .filter_map(|(id, it)| Some((it.asked.clone()?, *id)))
+                .filter_map(|(id, it)| Some((it.requested.clone()?, *id)))
                 .collect(),
         })
     }
 
     /// The error message of the first unreadable backup.
-    pub(crate) fn unread(&self) -> Option<String> {
-        self.seen.iter().find_map(|seen| match &seen.state {
-            BackupState::Unread(why) => Some(format!("backup {}: {why}", seen.id)),
+    pub(crate) fn first_read_error(&self) -> Option<String> {
+        self.backups.iter().find_map(|seen| match &seen.state {
+            BackupState::Unreadable(why) => Some(format!("backup {}: {why}", seen.id)),
             _ => None,
         })
     }
@@ -329,8 +342,10 @@ impl BackupCatalog {
     /// The newest scheduled or final backup without a tombstone.
     pub(crate) fn newest(&self) -> Option<BackupId> {
         let counts = |it: &Details| {
-            it.kind != Kind::Tombstoned
-                && it.origin.is_some_and(|origin| origin != BackupOrigin::Hand)
+            it.kind != BackupStage::Tombstoned
+                && it
+                    .origin
+                    .is_some_and(|origin| origin != BackupOrigin::Manual)
         };
         self.details
             .iter()

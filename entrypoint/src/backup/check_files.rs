@@ -8,8 +8,8 @@ use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry, Verif
 use super::archive::Verifier;
 use super::throttle::ReadThrottle;
 use super::{BackupStore, FileError};
-use crate::log::chain;
-use crate::store::Sum;
+use crate::log::error_chain;
+use crate::store::StreamDigest;
 
 /// How long to wait for a free reader thread while other backup files are being read.
 const WAIT: Duration = Duration::from_secs(600);
@@ -18,14 +18,16 @@ const MISSING: &str = "the file is missing";
 /// The result of checking all files of a backup.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Checked {
-    /// The number of intact shard files.
-    pub good: usize,
+    #[serde(rename = "good")]
+    pub intact: usize,
     /// The total size of the intact files.
     pub bytes: u64,
     /// One message for each corrupt or missing file.
-    pub wrong: Vec<String>,
+    #[serde(rename = "wrong")]
+    pub corrupt: Vec<String>,
     /// One message for each file that could not be checked. This does not mean that the file is corrupt.
-    pub unread: Vec<String>,
+    #[serde(rename = "unread")]
+    pub unreadable: Vec<String>,
 }
 
 /// The verification level that a file check reached, and the defect found at that level, if any.
@@ -41,7 +43,7 @@ pub(crate) struct ListedFile<'a> {
 
 /// Checks all files that the manifest lists.
 pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest) -> Checked {
-    check_through(backup_store, manifest, &mut ReadThrottle::open()).await
+    check_through(backup_store, manifest, &mut ReadThrottle::unlimited()).await
 }
 
 /// Like [`check`], but passes every read through `throttle`.
@@ -60,11 +62,13 @@ pub(crate) async fn check_through(
             };
             match listed.check(backup_store, throttle).await {
                 Ok((_, None)) => {
-                    checked.good += 1;
+                    checked.intact += 1;
                     checked.bytes = checked.bytes.saturating_add(file.bytes);
                 }
-                Ok((_, Some(why))) => checked.wrong.push(listed.about(&why)),
-                Err(error) => checked.unread.push(listed.about(&chain(&error))),
+                Ok((_, Some(why))) => checked.corrupt.push(listed.prefix_message(&why)),
+                Err(error) => checked
+                    .unreadable
+                    .push(listed.prefix_message(&error_chain(&error))),
             }
         }
     }
@@ -73,7 +77,7 @@ pub(crate) async fn check_through(
 
 impl ListedFile<'_> {
     /// Prefixes a message with the file's path, collection and shard.
-    pub(crate) fn about(&self, what: &str) -> String {
+    pub(crate) fn prefix_message(&self, what: &str) -> String {
         let Self {
             collection, file, ..
         } = self;
@@ -117,15 +121,15 @@ impl ListedFile<'_> {
         let Some(mut reader) = opened.await? else {
             return wrong(MISSING.to_owned());
         };
-        let (mut verifier, mut sum) = (Verifier::new(), Sum::default());
+        let (mut verifier, mut sum) = (Verifier::new(), StreamDigest::default());
         let mut archive = Ok(());
-        while let Some(bytes) = reader.piece().await? {
-            throttle.pass(bytes.len()).await;
+        while let Some(bytes) = reader.next_bytes().await? {
+            throttle.acquire(bytes.len()).await;
             sum.add(&bytes);
             // Keep reading after an archive error: a hash mismatch is the more informative result.
             archive = archive.and_then(|()| verifier.push(&bytes));
         }
-        let actual = sum.done();
+        let actual = sum.finish();
         if actual.size != file.bytes {
             return wrong(format!(
                 "size mismatch: the file has {} bytes, but the manifest lists {}",
@@ -140,8 +144,8 @@ impl ListedFile<'_> {
             ));
         }
         let refusal = archive.and_then(|()| verifier.finish()).err();
-        let why =
-            refusal.map(|refusal| format!("not a complete shard snapshot: {}", chain(&refusal)));
+        let why = refusal
+            .map(|refusal| format!("not a complete shard snapshot: {}", error_chain(&refusal)));
         Ok((VerificationLevel::L1, why))
     }
 
@@ -162,8 +166,8 @@ impl ListedFile<'_> {
         let Some(mut reader) = opened.await? else {
             return Ok((VerificationLevel::L0, Some(MISSING.to_owned())));
         };
-        while let Some(bytes) = reader.piece().await? {
-            throttle.pass(bytes.len()).await;
+        while let Some(bytes) = reader.next_bytes().await? {
+            throttle.acquire(bytes.len()).await;
         }
         Ok((VerificationLevel::L1, None))
     }
@@ -173,7 +177,7 @@ fn damage_is_a_finding(read: Result<Finding, FileError>) -> Result<Finding, File
     match read {
         // The file is shorter than the store reports, or part of its data is missing or corrupt.
         Err(FileError::Store(error)) if error.is_damage() => {
-            Ok((VerificationLevel::L0, Some(chain(&error))))
+            Ok((VerificationLevel::L0, Some(error_chain(&error))))
         }
         read => read,
     }

@@ -23,7 +23,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) quotas: Option<Value>,
     /// The replica count of each shard that has more replicas than its collection's replication factor. This is needed
     /// because Qdrant does not store the replication factor of a shard key.
-    pub(crate) copies: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
+    #[serde(rename = "copies")]
+    pub(crate) replicas: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
 }
 
 impl ClusterSettings {
@@ -41,16 +42,16 @@ impl ClusterSettings {
                 file.display()
             ),
         }
-        for (name, collection) in view.known() {
+        for (name, collection) in view.readable_collections() {
             for (id, shard) in &collection.shards {
                 let live_replicas = shard
                     .replicas
                     .iter()
-                    .filter(|(peer, replica)| replica.is_active() && view.alive(**peer))
+                    .filter(|(peer, replica)| replica.is_active() && view.is_alive(**peer))
                     .count();
-                if live_replicas > collection.factor as usize {
+                if live_replicas > collection.replication_factor as usize {
                     settings
-                        .copies
+                        .replicas
                         .entry(name.clone())
                         .or_default()
                         .insert(*id, live_replicas);

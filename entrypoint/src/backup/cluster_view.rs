@@ -8,20 +8,20 @@ use planner::repair::cluster_view::ClusterView;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use crate::runtime::cluster::clocks::Timers;
 use crate::runtime::cluster::observe_cluster;
+use crate::runtime::cluster::timers::Timers;
 use crate::runtime::leader::Leadership;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// The store ID and generation of this task's cluster, as last published by the reconcile loop.
 ///
 /// # Errors
 /// Fails if either is not known yet.
-pub(crate) fn place(
-    shared_status: &channel::Sender<SharedStatus>,
+pub(crate) fn store_and_generation(
+    shared_state: &channel::Sender<SharedState>,
 ) -> Result<(StoreId, GenerationId)> {
     let (store, generation) = {
-        let status = &shared_status.borrow().status;
+        let status = &shared_state.borrow().status;
         (status.store_id.clone(), status.generation.clone())
     };
     Ok((
@@ -35,18 +35,18 @@ pub(crate) fn place(
 /// # Errors
 /// Fails if this node is not the leader, the state cannot be read, or the generation is no longer
 /// `expected_generation`.
-pub(crate) async fn survey(
+pub(crate) async fn read_cluster(
     client: &Client,
-    shared_status: &channel::Sender<SharedStatus>,
+    shared_state: &channel::Sender<SharedState>,
     leadership: &Leadership,
     expected_generation: &GenerationId,
 ) -> Result<ClusterView> {
     let leader = leadership.borrow().clone();
     let leader = leader.context("this node is not the Raft leader")?;
     let surveyed =
-        observe_cluster::survey(client, &leader, &Timers::default(), Duration::ZERO).await;
+        observe_cluster::read_cluster(client, &leader, &Timers::default(), Duration::ZERO).await;
     let (view, _) = surveyed?;
-    let generation = shared_status.borrow().status.generation.clone();
+    let generation = shared_state.borrow().status.generation.clone();
     match generation.as_ref() == Some(expected_generation) {
         true => Ok(view),
         false => Err(anyhow!("the cluster generation has changed")),

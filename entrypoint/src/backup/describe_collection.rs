@@ -12,7 +12,7 @@ use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Alias, Client};
 use serde_json::Value;
 
-use crate::log::observed;
+use crate::log::to_observed;
 
 /// The number of collections queried concurrently.
 const CONCURRENCY: usize = 8;
@@ -22,7 +22,7 @@ pub(crate) async fn describe(client: &Client, view: &ClusterView) -> CollectionD
     let Observed::Known(all) = &view.collections else {
         return CollectionDescriptions::new();
     };
-    let aliases = observed(client.aliases().await);
+    let aliases = to_observed(client.aliases().await);
     let names: Vec<CollectionName> = all.keys().cloned().collect();
     let requests = futures::stream::iter(names).map(|name| named(client, name, &aliases));
     requests.buffer_unordered(CONCURRENCY).collect().await
@@ -34,7 +34,7 @@ async fn named(
     aliases: &Observed<Vec<Alias>>,
 ) -> (CollectionName, Observed<CollectionDescription>) {
     let seen = match aliases {
-        Observed::Known(aliases) => observed(one(client, &name, aliases).await),
+        Observed::Known(aliases) => to_observed(one(client, &name, aliases).await),
         Observed::Unknown(why) => Observed::Unknown(why.clone()),
     };
     (name, seen)
@@ -58,14 +58,14 @@ async fn one(
         Some(Value::String(method)) if method == "custom" => Sharding::Custom,
         Some(other) => bail!("unsupported sharding method: {other}"),
     };
-    let mut keys = BTreeMap::new();
+    let mut shard_keys = BTreeMap::new();
     if sharding == Sharding::Custom {
         for (shard, key) in placement.shard_keys() {
             let key = match key {
                 qdrant_api::ShardKey::Number(number) => ShardKey::Number(number),
-                qdrant_api::ShardKey::Keyword(word) => ShardKey::Word(word),
+                qdrant_api::ShardKey::Keyword(word) => ShardKey::Text(word),
             };
-            keys.insert(ShardId(shard), key);
+            shard_keys.insert(ShardId(shard), key);
         }
     }
     let mut indexes = BTreeMap::new();
@@ -78,7 +78,7 @@ async fn one(
         .filter(|alias| alias.collection_name == name.0);
     let shards = match sharding {
         // With custom sharding, `shard_number` is the number of shards for a new key, not the total.
-        Sharding::Custom => u32::try_from(keys.len()).unwrap_or(u32::MAX),
+        Sharding::Custom => u32::try_from(shard_keys.len()).unwrap_or(u32::MAX),
         Sharding::Auto => described.params.shard_number,
     };
     Ok(CollectionDescription {
@@ -88,16 +88,16 @@ async fn one(
             .map(|alias| alias.alias_name.clone())
             .collect::<BTreeSet<_>>(),
         sharding,
-        keys,
+        shard_keys,
         shards,
-        copies: described.params.replication_factor,
+        replicas: described.params.replication_factor,
     })
 }
 
 /// Converts a shard key from a backup record to its Qdrant API form.
-pub(crate) fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
+pub(crate) fn api_shard_key(key: &ShardKey) -> qdrant_api::ShardKey {
     match key {
         ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
-        ShardKey::Word(word) => qdrant_api::ShardKey::Keyword(word.clone()),
+        ShardKey::Text(word) => qdrant_api::ShardKey::Keyword(word.clone()),
     }
 }

@@ -6,7 +6,7 @@ use planner::records::backup::refusal;
 
 use crate::backup::archive;
 use crate::store::blocking::NotBegun;
-use crate::store::{Op, StoreError, Stored, Stuck};
+use crate::store::{HungCall, Op, StoreError, StoredBlob};
 
 /// Why an operator's request about a backup is rejected. Any other error means that the store is unavailable.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum BackupStoreError {
     },
     /// A record would fail validation when read back, which is a bug. Nothing was written.
     #[error("refusing to write an invalid backup record; please report this bug")]
-    Unbelievable(#[source] refusal::RecordRefusal),
+    InvalidRecord(#[source] refusal::RecordRefusal),
     /// A backup directory has too many files to list.
     #[error(
         "more than {limit} files in {path}; move out the files that are not part of the backup"
@@ -52,10 +52,10 @@ pub enum BackupStoreError {
 impl BackupStoreError {
     /// Whether the write may have taken effect, or still may. `false` means that it certainly failed.
     #[must_use]
-    pub const fn is_unclear(&self) -> bool {
+    pub const fn may_have_succeeded(&self) -> bool {
         match self {
-            Self::Store(error) => error.is_unclear(),
-            Self::Encode { .. } | Self::Unbelievable(_) | Self::TooMany { .. } => false,
+            Self::Store(error) => error.may_have_succeeded(),
+            Self::Encode { .. } | Self::InvalidRecord(_) | Self::TooMany { .. } => false,
         }
     }
 }
@@ -64,7 +64,7 @@ impl BackupStoreError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// An error of the underlying store. The file may exist if [`StoreError::is_unclear`] is true.
+    /// An error of the underlying store. The file may exist if [`StoreError::may_have_succeeded`] is true.
     #[error(transparent)]
     Store(StoreError),
     /// The file already exists: this task was restarted during the backup, or an earlier attempt that hung has
@@ -95,13 +95,13 @@ pub enum FileError {
         /// The file's path in the store.
         path: String,
         /// The size and hash of the data written.
-        written: Stored,
+        written: StoredBlob,
         /// The size and hash of the data read back.
-        read: Stored,
+        read: StoredBlob,
     },
     /// An operation made no progress within its timeout. A file that was being published may still appear later.
     #[error("{op} of backup file {path} has hung for {since:?}; check that the store is reachable")]
-    Hangs {
+    TimedOut {
         /// The operation that hangs.
         op: Op,
         /// The file's path in the store.
@@ -113,7 +113,7 @@ pub enum FileError {
     #[error(
         "cannot start I/O on backup file {path}: {hung} of {by} has hung for {since:?}; check that the store is reachable"
     )]
-    Stuck {
+    EarlierFileHangs {
         /// The backup file whose I/O was not started.
         path: String,
         /// The operation that hangs.
@@ -127,7 +127,7 @@ pub enum FileError {
     #[error(
         "cannot start I/O on backup file {path}: concurrency limit reached while I/O on {by} is still in progress"
     )]
-    Occupied {
+    TooManyOpenFiles {
         /// The backup file whose I/O was not started.
         path: String,
         /// One of the other backup files that are being read or written.
@@ -135,7 +135,7 @@ pub enum FileError {
     },
     /// I/O on the file was already aborted, by an earlier error or by a write that was canceled before it completed.
     #[error("I/O on backup file {path} was already aborted")]
-    Over {
+    Aborted {
         /// The file's path in the store.
         path: String,
     },
@@ -144,13 +144,13 @@ pub enum FileError {
 impl FileError {
     pub(super) fn not_begun(path: String, why: NotBegun) -> Self {
         match why {
-            NotBegun::Hung(other) => Self::Stuck {
+            NotBegun::Hung(other) => Self::EarlierFileHangs {
                 path,
                 hung: other.op,
                 by: other.path,
                 since: other.since,
             },
-            NotBegun::Occupied(other) => Self::Occupied {
+            NotBegun::NoFreeThread(other) => Self::TooManyOpenFiles {
                 path,
                 by: other.map_or_else(|| "another file".to_owned(), |other| other.path),
             },
@@ -159,9 +159,9 @@ impl FileError {
     }
 }
 
-impl From<Stuck> for FileError {
-    fn from(Stuck { op, path, since }: Stuck) -> Self {
-        Self::Hangs { op, path, since }
+impl From<HungCall> for FileError {
+    fn from(HungCall { op, path, since }: HungCall) -> Self {
+        Self::TimedOut { op, path, since }
     }
 }
 

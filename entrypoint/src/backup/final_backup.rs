@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use planner::backup::create::manifest::outstanding;
+use planner::backup::create::manifest::shards_without_result;
 use planner::backup::create::plan::CollectionDescriptions;
 use planner::backup::folder::RecordRead;
 use planner::backup::request;
@@ -19,7 +19,7 @@ use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
 use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
-use planner::shutdown::final_backup::{self, FinalBackupWay, NoFinalBackup};
+use planner::shutdown::final_backup::{self, FinalBackupMode, NoFinalBackup};
 use planner::shutdown::hand_over::is_only_on;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
@@ -27,11 +27,11 @@ use tokio::sync::watch as channel;
 use super::catalog::BackupCatalog;
 use super::describe_collection::describe;
 use super::run::{self, BackupRun, FailedReplicas, Observation, Trigger};
-use super::worker::{BackupCall, BackupWorker};
+use super::worker::{BackupAssignment, BackupWorker};
 use super::{BackupStore, now};
 use crate::events;
 use crate::runtime::cluster::observe_cluster;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 use crate::store::Created;
 
 /// The delay before a failed request to Qdrant is retried.
@@ -40,7 +40,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The nodes that take part in the final backup, including this one.
-pub(crate) type Party = BTreeMap<PeerId, ClosedNode>;
+pub(crate) type ParticipatingNodes = BTreeMap<PeerId, ClosedNode>;
 
 /// The inputs for a final backup.
 pub(crate) struct FinalBackup {
@@ -51,12 +51,12 @@ pub(crate) struct FinalBackup {
     pub task: TaskId,
     /// The peer id that the local Qdrant reports.
     pub peer: PeerId,
-    pub party: Party,
+    pub participants: ParticipatingNodes,
     /// The published status, from which the other tasks learn the ID of the running backup.
-    pub shared_status: channel::Sender<SharedStatus>,
+    pub shared_state: channel::Sender<SharedState>,
     /// Whether this task makes the backup alone or with others. If alone, other nodes cannot reach the local Qdrant,
     /// and this task uploads its replicas inline.
-    pub way: FinalBackupWay,
+    pub mode: FinalBackupMode,
     /// The on-disk record of which store and generation this task's data belongs to.
     pub label: DataLabel,
     /// Whether to store shards in the restic repository.
@@ -66,7 +66,7 @@ pub(crate) struct FinalBackup {
     /// The interval between scheduled backups.
     pub interval: Interval,
     /// The time left for the whole final backup.
-    pub left: Duration,
+    pub time_left: Duration,
 }
 
 impl FinalBackup {
@@ -82,20 +82,20 @@ impl FinalBackup {
             repository: self.repository,
             // Reject an incomplete backup only if several tasks take part: a retry can then use other replicas, and
             // older complete backups exist as a fallback.
-            must_be_complete: self.way == FinalBackupWay::Together,
+            must_be_complete: self.mode == FinalBackupMode::Together,
         };
         let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
         self.warn_if_short_of_time(&catalog).await;
         let started = now().context("system time is out of range")?;
-        let latest = catalog.seen().iter().map(|seen| seen.id).max();
+        let latest = catalog.backups().iter().map(|seen| seen.id).max();
         let backup = request::requested_backup_id(started, latest, self.interval);
         let seen = Observation {
             now: started,
             ..self.observe().await?
         };
-        let trigger = Trigger::Shutdown(closed_for(&self.party));
+        let trigger = Trigger::Shutdown(closed_for(&self.participants));
         let plan = run.plan(backup, &trigger, &catalog, failed, seen).await?;
-        run.prepare(&plan, self.left / 4).await?;
+        run.prepare(&plan, self.time_left / 4).await?;
         let begun = run
             .begin(&plan)
             .await
@@ -104,9 +104,9 @@ impl FinalBackup {
             begun == Created::Ours,
             "backup {backup} was already started by another task"
         );
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.backups.running = Some(backup);
-            shared_status.signals.backup.is_running = true;
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.backups.running = Some(backup);
+            shared_state.signals.backup.is_running = true;
         });
         let made = self.finish(&run, &plan, failed).await;
         made.with_context(|| format!("backup {backup}"))
@@ -124,27 +124,27 @@ impl FinalBackup {
             self.task.clone(),
             self.storage.clone(),
         );
-        let call = BackupCall {
+        let call = BackupAssignment {
             backup: plan.backup,
             generation: self.label.generation.clone(),
             peer: self.peer,
         };
-        if self.way != FinalBackupWay::Together {
+        if self.mode != FinalBackupMode::Together {
             worker.upload_all(&call).await;
         }
         let mut parts = Vec::new();
         loop {
-            let unread = self.backup_store.parts(plan, &mut parts).await;
-            if let Some(why) = unread.into_iter().next() {
+            let unreadable = self.backup_store.parts(plan, &mut parts).await;
+            if let Some(why) = unreadable.into_iter().next() {
                 bail!(why);
             }
             // The caller cancels this loop at its deadline, or when a participating task is gone.
-            match outstanding(plan, &parts).is_empty() {
+            match shards_without_result(plan, &parts).is_empty() {
                 true => break,
                 false => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
-        failed.extend(run::failed(plan, &parts));
+        failed.extend(run::failed_replicas(plan, &parts));
         let (manifest, created) = run.finish(plan, &parts, &self.observe().await?).await?;
         ensure!(
             created == Created::Ours,
@@ -155,11 +155,11 @@ impl FinalBackup {
 
     async fn observe(&self) -> Result<Observation> {
         let view = self.view().await?;
-        let described = self.described(&view).await;
+        let descriptions = self.described(&view).await;
         let now = now().context("system time is out of range")?;
         Ok(Observation {
             view,
-            described,
+            descriptions,
             now,
         })
     }
@@ -168,16 +168,18 @@ impl FinalBackup {
     async fn view(&self) -> Result<ClusterView> {
         let collections = loop {
             let collections = observe_cluster::read_replicas(&self.client).await;
-            let all = match self.way {
-                FinalBackupWay::Alone => final_backup::all_here(&collections, self.peer),
-                FinalBackupWay::Together | FinalBackupWay::Unmoved => {
+            let all = match self.mode {
+                FinalBackupMode::Alone => {
+                    final_backup::ensure_all_replicas_local(&collections, self.peer)
+                }
+                FinalBackupMode::Together | FinalBackupMode::AloneBesideRunningPeer => {
                     final_backup::all_known(&collections).map(drop)
                 }
             };
             match all {
                 Ok(()) => break collections,
                 // The caller cancels this loop at its deadline.
-                Err(NoFinalBackup::Unread(why)) => tracing::debug!(
+                Err(NoFinalBackup::Unreadable(why)) => tracing::debug!(
                     "Cannot read the replicas for the final backup, retrying: {why}"
                 ),
                 // A replica may have moved to another peer before that peer became unreachable.
@@ -188,22 +190,22 @@ impl FinalBackup {
         // Do not mark the participants as stopping: the planner would then reject them all as sources.
         let as_peer = |node: &ClosedNode| {
             let details = NodeDetails {
-                repository: node.repository,
+                supports_repository: node.repository,
                 ..NodeDetails::default()
             };
             crate::runtime::cluster::local_peer(&node.task, None, &node.uri, details)
         };
-        let peers = self.party.iter();
+        let peers = self.participants.iter();
         let peers = peers.map(|(peer, node)| (*peer, as_peer(node)));
         Ok(ClusterView {
             local_peer: self.peer,
-            commits: Observed::Unknown("not checked during the final backup".to_owned()),
+            can_commit: Observed::Unknown("not checked during the final backup".to_owned()),
             paused: None,
-            wanted_tasks: None,
+            desired_tasks: None,
             peers: peers.collect(),
             age: Duration::ZERO,
             collections,
-            losses: BTreeSet::new(),
+            lost_shards: BTreeSet::new(),
             service: ServiceView::default(),
         })
     }
@@ -217,7 +219,7 @@ impl FinalBackup {
                 let ours = view
                     .collection(name)
                     .is_some_and(|collection| is_only_on(collection, self.peer));
-                ours || self.way != FinalBackupWay::Unmoved
+                ours || self.mode != FinalBackupMode::AloneBesideRunningPeer
             };
             let mut all = described.iter();
             if !all.any(|(name, description)| {
@@ -234,8 +236,8 @@ impl FinalBackup {
         let Some(took) = self.newest_took(catalog.newest()).await else {
             return;
         };
-        if final_backup::is_tight(took, self.left) {
-            let (took, left) = (took.as_secs(), self.left.as_secs());
+        if final_backup::is_likely_to_time_out(took, self.time_left) {
+            let (took, left) = (took.as_secs(), self.time_left.as_secs());
             tracing::warn!(
                 event = events::FINAL_BACKUP_TIGHT,
                 "The final backup may not finish in time: the newest backup took {took} s, and only {left} s remain"
@@ -245,8 +247,8 @@ impl FinalBackup {
 
     async fn newest_took(&self, newest: Option<BackupId>) -> Option<Duration> {
         match self.backup_store.manifest(newest?).await {
-            RecordRead::Good(manifest) => Some(manifest.ended.since(manifest.started)),
-            RecordRead::Absent | RecordRead::Refused(_) | RecordRead::Unread(_) => None,
+            RecordRead::Valid(manifest) => Some(manifest.ended.since(manifest.started)),
+            RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => None,
         }
     }
 }

@@ -12,15 +12,15 @@ use planner::records::backup::{
 };
 
 use super::BackupStore;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// Converts a [`RecordRead`] into a `Result`. Invalid and unreadable records both become errors.
 pub(crate) fn required<R>(read: RecordRead<R>) -> anyhow::Result<Option<R>> {
     match read {
-        RecordRead::Good(record) => Ok(Some(record)),
+        RecordRead::Valid(record) => Ok(Some(record)),
         RecordRead::Absent => Ok(None),
-        RecordRead::Refused(refusal) => bail!("{refusal}"),
-        RecordRead::Unread(why) => bail!(why),
+        RecordRead::Invalid(refusal) => bail!("{refusal}"),
+        RecordRead::Unreadable(why) => bail!(why),
     }
 }
 
@@ -55,7 +55,7 @@ impl BackupStore {
     /// written it.
     pub(crate) async fn deletion(&self, backup: BackupId) -> anyhow::Result<Option<String>> {
         match self.tombstone(backup).await {
-            RecordRead::Refused(refusal) => Ok(Some(refusal.to_string())),
+            RecordRead::Invalid(refusal) => Ok(Some(refusal.to_string())),
             read => Ok(required(read)?.map(|tombstone| tombstone.why)),
         }
     }
@@ -84,8 +84,10 @@ impl BackupStore {
 
     async fn is_empty(&self, backup: BackupId) -> Observed<bool> {
         match self.entries_up_to(backup, 1).await {
-            Ok(listing) => Observed::Known(listing.ours.is_empty() && listing.foreign.is_empty()),
-            Err(error) => Observed::Unknown(chain(&error)),
+            Ok(listing) => {
+                Observed::Known(listing.own_files.is_empty() && listing.foreign.is_empty())
+            }
+            Err(error) => Observed::Unknown(error_chain(&error)),
         }
     }
 
@@ -97,19 +99,19 @@ impl BackupStore {
     async fn all_verifications(&self, backup: BackupId) -> Observed<Vec<VerificationRecord>> {
         let entries = match self.verifications(backup).await {
             Ok(entries) => entries,
-            Err(error) => return Observed::Unknown(chain(&error)),
+            Err(error) => return Observed::Unknown(error_chain(&error)),
         };
         let mut verifications = Vec::new();
         for entry in entries {
             match self.read(backup, entry).await {
-                RecordRead::Good(verification) => verifications.push(verification),
+                RecordRead::Valid(verification) => verifications.push(verification),
                 // A record written by a newer version must not prevent an older version from restoring the backup.
-                RecordRead::Refused(refusal) => {
+                RecordRead::Invalid(refusal) => {
                     tracing::debug!("Ignoring an invalid verification record: {refusal}")
                 }
                 // The record was deleted after the listing, together with its backup.
                 RecordRead::Absent => {}
-                RecordRead::Unread(why) => return Observed::Unknown(why),
+                RecordRead::Unreadable(why) => return Observed::Unknown(why),
             }
         }
         Observed::Known(verifications)
@@ -129,13 +131,13 @@ impl BackupStore {
                 }
             }
         }
-        let mut unread = Vec::new();
+        let mut unreadable = Vec::new();
         for (collection, shard, holder) in planned {
-            let entry = BackupEntry::Part(collection.index, shard, holder.peer);
+            let entry = BackupEntry::UploadResult(collection.index, shard, holder.peer);
             match self.read(plan.backup, entry).await {
-                RecordRead::Good(part) => parts.push(part),
+                RecordRead::Valid(part) => parts.push(part),
                 RecordRead::Absent => {}
-                RecordRead::Refused(refusal) => parts.push(PartRecord {
+                RecordRead::Invalid(refusal) => parts.push(PartRecord {
                     format: plan.format,
                     backup: plan.backup,
                     generation: plan.source.generation.clone(),
@@ -145,16 +147,16 @@ impl BackupStore {
                     holder: holder.clone(),
                     outcome: PartOutcome::Failed(refusal.to_string()),
                 }),
-                RecordRead::Unread(why) => unread.push(why),
+                RecordRead::Unreadable(why) => unreadable.push(why),
             }
-            if self.hangs() {
-                unread.push(
+            if self.has_hung_call() {
+                unreadable.push(
                     "the store is not responding, so the remaining shard upload records were not read"
                         .to_owned(),
                 );
                 break;
             }
         }
-        unread
+        unreadable
     }
 }

@@ -16,8 +16,8 @@ use ::repository::{Error, Span, Writer, Written};
 use planner::records::backup::ids::Sha256;
 use qdrant_api::{KnownFiles, SegmentManifest};
 
-use super::archive::{Piece, Splitter};
-use crate::store::Sum;
+use super::archive::{EntryPart, Splitter};
+use crate::store::StreamDigest;
 
 /// Segment files below this size are fetched from Qdrant for every backup, and share chunks with other small files.
 const LARGE: u64 = 64 * 1024;
@@ -43,8 +43,8 @@ pub struct LocalShard {
 
 /// The state that a task keeps from its last backup of a shard.
 #[derive(Clone)]
-pub(super) struct Remembered {
-    read_whole: Instant,
+pub(super) struct PreviousShardBackup {
+    read_complete: Instant,
     /// A later upload has begun, and has not succeeded.
     is_superseded: bool,
     contents: Contents,
@@ -53,16 +53,16 @@ pub(super) struct Remembered {
     pub(super) written: Written,
 }
 
-impl Remembered {
+impl PreviousShardBackup {
     pub(super) fn is_obsolete(&self) -> bool {
-        self.read_whole.elapsed() >= REMEMBERED_FOR
+        self.read_complete.elapsed() >= REMEMBERED_FOR
     }
 
     /// Returns the state for a regular backup to build on, or `None` if that backup must read the whole shard: once a
     /// day, and after a failed upload. The state stays available to a final backup that interrupts the regular one.
     pub(super) fn for_regular_backup(&mut self) -> Option<Self> {
         let has_failed = std::mem::replace(&mut self.is_superseded, true);
-        (!has_failed && self.read_whole.elapsed() < TRUSTED_FOR).then(|| self.clone())
+        (!has_failed && self.read_complete.elapsed() < TRUSTED_FOR).then(|| self.clone())
     }
 }
 
@@ -95,7 +95,7 @@ fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
 pub(super) struct Increment {
     splitter: Splitter,
     composer: Composer,
-    before: Option<Remembered>,
+    before: Option<PreviousShardBackup>,
 }
 
 struct Composer {
@@ -109,7 +109,7 @@ struct Composer {
     present: BTreeSet<PathBuf>,
     entry: Entry,
     contents: Contents,
-    rest: Sum,
+    rest: StreamDigest,
 }
 
 /// The kind of tar entry that is being read.
@@ -122,7 +122,11 @@ enum Entry {
 
 impl Increment {
     /// `folder` is the shard's directory in Qdrant's storage.
-    pub(super) fn new(writer: Writer, folder: PathBuf, before: Option<Remembered>) -> Self {
+    pub(super) fn new(
+        writer: Writer,
+        folder: PathBuf,
+        before: Option<PreviousShardBackup>,
+    ) -> Self {
         let mut offered = before
             .as_ref()
             .map(|it| it.contents.clone())
@@ -140,7 +144,7 @@ impl Increment {
             present: BTreeSet::new(),
             entry: Entry::Small,
             contents: Contents::new(),
-            rest: Sum::default(),
+            rest: StreamDigest::default(),
         };
         Self {
             splitter: Splitter::default(),
@@ -154,7 +158,7 @@ impl Increment {
     }
 
     /// The files and versions that Qdrant may omit if they are unchanged.
-    pub(super) fn known(&self) -> KnownFiles {
+    pub(super) fn unchanged_files(&self) -> KnownFiles {
         let offered = self.composer.offered.iter();
         offered
             .map(|(name, file)| (name.clone(), file.version))
@@ -174,14 +178,14 @@ impl Increment {
     }
 
     /// Completes the upload durably. Writes nothing if the shard is unchanged.
-    pub(super) fn finish(self) -> Result<Remembered, Error> {
+    pub(super) fn finish(self) -> Result<PreviousShardBackup, Error> {
         let Composer {
             mut writer,
             contents,
             rest,
             ..
         } = self.composer;
-        let rest = rest.done().sha256;
+        let rest = rest.finish().sha256;
         let written = match &self.before {
             Some(before)
                 if (&before.contents, before.rest) == (&contents, rest)
@@ -193,12 +197,12 @@ impl Increment {
                 }
             }
             _ => {
-                writer.push(self.splitter.rest())?;
+                writer.push(self.splitter.end_blocks())?;
                 writer.finish(SHARD)?
             }
         };
-        Ok(Remembered {
-            read_whole: self.before.map_or_else(Instant::now, |it| it.read_whole),
+        Ok(PreviousShardBackup {
+            read_complete: self.before.map_or_else(Instant::now, |it| it.read_complete),
             is_superseded: false,
             contents,
             rest,
@@ -208,27 +212,27 @@ impl Increment {
 }
 
 impl Composer {
-    fn take(&mut self, piece: Piece<'_>) -> Result<(), Error> {
+    fn take(&mut self, piece: EntryPart<'_>) -> Result<(), Error> {
         match (piece, &mut self.entry) {
-            (Piece::Head { path, size, bytes }, _) => {
+            (EntryPart::Head { path, size, bytes }, _) => {
                 self.entry = self.begin(path, size)?;
                 if !matches!(self.entry, Entry::Manifest(_)) {
                     self.writer.push(bytes)?;
                 }
             }
-            (Piece::Body(bytes), Entry::Manifest(json)) => {
+            (EntryPart::Body(bytes), Entry::Manifest(json)) => {
                 json.extend(bytes.iter().filter(|byte| **byte != 0));
             }
-            (Piece::Body(bytes), Entry::Small) => {
+            (EntryPart::Body(bytes), Entry::Small) => {
                 self.rest.add(bytes);
                 self.writer.push(bytes)?;
             }
-            (Piece::Body(bytes), Entry::Large(..) | Entry::Log) => self.writer.push(bytes)?,
-            (Piece::End, Entry::Manifest(json)) => {
+            (EntryPart::Body(bytes), Entry::Large(..) | Entry::Log) => self.writer.push(bytes)?,
+            (EntryPart::End, Entry::Manifest(json)) => {
                 let manifest = serde_json::from_slice(json);
                 self.manifest = manifest.map_err(|why| invalid_manifest(&why.to_string()))?;
             }
-            (Piece::End, Entry::Large(name, version, on_disk)) => {
+            (EntryPart::End, Entry::Large(name, version, on_disk)) => {
                 let file = LargeFile {
                     version: *version,
                     on_disk: *on_disk,
@@ -236,7 +240,7 @@ impl Composer {
                 };
                 self.contents.insert(name.clone(), file);
             }
-            (Piece::End, Entry::Small | Entry::Log) => {}
+            (EntryPart::End, Entry::Small | Entry::Log) => {}
         }
         Ok(())
     }

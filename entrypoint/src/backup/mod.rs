@@ -10,16 +10,16 @@
 //! | [`catalog`] | reads all backups |
 //! | [`file`] | [`FileWriter`], [`FileReader`]: stream one shard into or out of a backup |
 //! | [`error`] | error types with one-line messages |
-//! | [`current_work`] | the backup that this task takes part in, updated by the reconcile loop |
+//! | [`current_assignment`] | the backup that this task takes part in, updated by the reconcile loop |
 //! | [`worker`] | backs up the shards that a plan assigns to this task |
 //! | [`scheduler`] | on the leader: starts backups when they are due, and tracks them |
 //! | [`final_backup`] | the final backup before the whole cluster stops |
 //! | [`restore_records`] | what backups must know about a restore |
 //! | [`request`] | backup requests, stored in Qdrant's cluster metadata |
-//! | `announced_wait` | rate-limits log messages about waiting |
+//! | `wait_log` | rate-limits log messages about waiting |
 //! | [`run`] | runs one backup from plan to manifest, for the scheduler and the final backup |
 //! | `cluster_settings` | quotas and replica counts, which are not part of a collection's description |
-//! | `idle` | skips polling for requests while Raft commits nothing |
+//! | `commit_watch` | skips polling for requests while Raft commits nothing |
 //! | `cluster_view` | the view of the cluster for the scheduler and the restorer |
 //! | [`prune`] | deletes expired backups |
 //! | `repository` | the restic repository in the store, which holds the shards if enabled |
@@ -28,27 +28,26 @@
 //! | `sample_points` | samples points of a shard to compare with a test restore |
 //! | [`check_files`] | checks the files of a backup against its manifest |
 //! | [`throttle`] | limits how fast those files are read |
-//! | `doubted_packs` | which packs of the repository are missing or corrupt |
+//! | `suspect_packs` | which packs of the repository are missing or corrupt |
 //! | [`inventory`] | lists, describes and verifies backups for the commands and the control port |
 //! | [`pin`] | protects a backup from deletion |
 
-pub(crate) mod announced_wait;
 pub mod archive;
 pub(crate) mod catalog;
 pub(crate) mod check_files;
 pub(crate) mod cluster_settings;
 pub(crate) mod cluster_view;
-pub(crate) mod current_work;
+pub(crate) mod commit_watch;
+pub(crate) mod current_assignment;
 pub(crate) mod describe_collection;
 pub(crate) mod error;
 pub(crate) mod file;
 pub(crate) mod final_backup;
 pub(crate) mod folder;
-pub(crate) mod idle;
 pub(crate) mod inventory;
-pub(crate) mod left_out;
 pub(crate) mod pin;
 pub(crate) mod prune;
+pub(crate) mod recovery_losses;
 pub(crate) mod request;
 pub(crate) mod restore_records;
 pub(crate) mod run;
@@ -56,14 +55,15 @@ pub(crate) mod sample_points;
 pub(crate) mod scheduler;
 pub(crate) mod store;
 pub(crate) mod throttle;
+pub(crate) mod wait_log;
 pub(crate) mod worker;
 
-mod doubted_packs;
 mod increment;
 mod prune_repository;
 mod record_blobs;
 mod repository;
 mod repository_snapshots;
+mod suspect_packs;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -118,7 +118,7 @@ pub(crate) fn retention_settings(config: &Config) -> Option<retention::Retention
     };
     Some(retention::RetentionSettings {
         interval,
-        all_for: config.keep_all,
+        keep_all_for: config.keep_all,
         hourly: config.keep_hourly.into(),
         daily: config.keep_daily.into(),
         monthly: config.keep_monthly.into(),

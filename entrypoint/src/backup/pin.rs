@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::catalog::BackupState;
-use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
+use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
@@ -13,22 +13,22 @@ use planner::records::backup::{FORMAT, Pin};
 
 use super::error::Rejected::{Conflict, Invalid, NotFound};
 use super::{BackupStore, now};
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::Created;
 
 /// A request to pin a backup.
 #[derive(Debug, Clone)]
-pub(crate) struct Wish {
+pub(crate) struct NewPin {
     pub backup: BackupId,
     pub owner: String,
     pub reason: String,
 }
 
 /// Pins a backup, and returns a message for the operator.
-pub(crate) async fn pinned(
+pub(crate) async fn pin_backup(
     backup_store: &BackupStore,
     ours: &StoreId,
-    request: &Wish,
+    request: &NewPin,
 ) -> Result<String> {
     let backup = request.backup;
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
@@ -55,8 +55,8 @@ pub(crate) async fn pinned(
                 "backup {backup} is already pinned: {pin}"
             )));
         }
-        Err(error) if error.is_unclear() => {
-            let why = chain(&error);
+        Err(error) if error.may_have_succeeded() => {
+            let why = error_chain(&error);
             bail!("cannot tell whether backup {backup} was pinned; run the command again: {why:#}");
         }
         Err(error) => return Err(error.into()),
@@ -74,12 +74,12 @@ pub(crate) async fn pinned(
 }
 
 /// Unpins a backup, and returns a message that describes the removed pin.
-pub(crate) async fn unpinned(
+pub(crate) async fn unpin_backup(
     backup_store: &BackupStore,
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<String> {
-    let pin = removable(backup_store, ours, backup).await?;
+    let pin = removable_pin(backup_store, ours, backup).await?;
     let removed = backup_store.remove(backup, BackupEntry::Pin).await;
     match removed? {
         true => Ok(format!(
@@ -92,19 +92,19 @@ pub(crate) async fn unpinned(
     }
 }
 
-/// Returns the backup's pin, if [`unpinned`] may remove it.
-pub(super) async fn removable(
+/// Returns the backup's pin, if [`unpin_backup`] may remove it.
+pub(super) async fn removable_pin(
     backup_store: &BackupStore,
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<Pin> {
     ensure_ours(backup_store, ours, backup).await?;
     match backup_store.pin(backup).await {
-        RecordRead::Good(pin) => Ok(pin),
+        RecordRead::Valid(pin) => Ok(pin),
         RecordRead::Absent => bail!(Conflict(format!("backup {backup} is not pinned"))),
         // Keep an invalid pin: a newer version may have written it.
-        RecordRead::Refused(why) => bail!(Conflict(format!("{why:#}"))),
-        RecordRead::Unread(why) => bail!("cannot read the pin of backup {backup}: {why:#}"),
+        RecordRead::Invalid(why) => bail!(Conflict(format!("{why:#}"))),
+        RecordRead::Unreadable(why) => bail!("cannot read the pin of backup {backup}: {why:#}"),
     }
 }
 
@@ -120,22 +120,24 @@ pub(super) async fn ensure_ours(
         bail!(NotFound(format!("there is no backup {backup} in {store}")));
     }
     let folder = backup_store.folder(backup).await;
-    match known_backup(&folder, ours, "").state {
-        BackupState::Made(_) | BackupState::Unfinished { .. } => Ok(folder),
-        BackupState::Bare => bail!(Conflict(format!("backup {backup} is an empty directory"))),
+    match catalog_entry(&folder, ours, "").state {
+        BackupState::Finished(_) | BackupState::Unfinished { .. } => Ok(folder),
+        BackupState::EmptyDirectory => {
+            bail!(Conflict(format!("backup {backup} is an empty directory")))
+        }
         BackupState::Foreign(why) => bail!(Conflict(format!(
             "backup {backup} is not a valid backup of this cluster: {why:#}"
         ))),
-        BackupState::Unread(why) => bail!("cannot read backup {backup}: {why:#}"),
+        BackupState::Unreadable(why) => bail!("cannot read backup {backup}: {why:#}"),
     }
 }
 
 async fn describe_stored_pin(backup_store: &BackupStore, backup: BackupId) -> String {
     match backup_store.pin(backup).await {
-        RecordRead::Good(pin) => describe_pin(&pin),
-        RecordRead::Refused(why) => why.to_string(),
+        RecordRead::Valid(pin) => describe_pin(&pin),
+        RecordRead::Invalid(why) => why.to_string(),
         RecordRead::Absent => "the pin has just been removed".to_owned(),
-        RecordRead::Unread(why) => why,
+        RecordRead::Unreadable(why) => why,
     }
 }
 

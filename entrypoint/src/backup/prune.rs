@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::catalog::{BackupState, KnownBackup};
-use planner::backup::folder::known_backup;
-use planner::backup::prune::leftovers::{may_remove_leftovers, settles_after};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::folder::catalog_entry;
+use planner::backup::prune::leftovers::{late_write_window, may_remove_leftovers};
 use planner::backup::prune::retention::{
     RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
 };
@@ -20,10 +20,10 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::time::Utc;
 
-use super::catalog::{BackupCatalog, Kind};
+use super::catalog::{BackupCatalog, BackupStage};
 use super::{BackupStore, tombstone};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::StoreError;
 
 /// The number of files listed at a time. Listing is slow, because each file's size is a separate request.
@@ -77,20 +77,24 @@ impl Pruner {
         let mut problems = Vec::new();
         let end = Instant::now() + self.settings.interval.tolerance() / 2;
         self.behind = false;
-        let mut decisions = decide_retention(&self.settings, catalog.seen(), catalog.is_failing());
-        let mut contents = catalog.seen().iter().filter_map(KnownBackup::contents);
-        if contents.any(|contents| contents.repository) {
-            let doubted = match self.backup_store.doubted_packs().await {
-                Ok(doubted) => doubted,
+        let mut decisions =
+            decide_retention(&self.settings, catalog.backups(), catalog.is_failing());
+        let mut contents = catalog
+            .backups()
+            .iter()
+            .filter_map(CatalogedBackup::contents);
+        if contents.any(|contents| contents.is_in_repository) {
+            let suspect = match self.backup_store.suspect_packs().await {
+                Ok(suspect) => suspect,
                 Err(error) => {
                     return vec![format!(
                         "Skipping the deletion of expired backups: cannot list restic/doubted/: {}",
-                        chain(&error)
+                        error_chain(&error)
                     )];
                 }
             };
             let postponed =
-                postpone_for_suspects(&self.settings, &mut decisions, &doubted, checked_packs);
+                postpone_for_suspects(&self.settings, &mut decisions, &suspect, checked_packs);
             if postponed > 0 {
                 problems.push(format!(
                     "Keeping {postponed} expired backups until verification determines which backups depend on the \
@@ -99,14 +103,14 @@ impl Pruner {
                 ));
             }
         }
-        for decided in catalog.seen() {
+        for decided in catalog.backups() {
             let Some(RetentionDecision::Delete { why, now: true }) = decisions.get(&decided.id)
             else {
                 continue;
             };
             let backup = decided.id;
             let reread = self.backup_store.folder(backup).await;
-            if let Err(why) = ensure_deletable(decided, &known_backup(&reread, ours, running)) {
+            if let Err(why) = ensure_deletable(decided, &catalog_entry(&reread, ours, running)) {
                 problems.push(format!("Not deleting backup {backup}: {why:#}"));
                 continue;
             }
@@ -138,14 +142,14 @@ impl Pruner {
                 Err(error) => problems.push(format!("Cannot delete backup {backup}: {error:#}")),
             }
         }
-        let is_expired = |backup: &&KnownBackup| {
+        let is_expired = |backup: &&CatalogedBackup| {
             matches!(
                 decisions.get(&backup.id),
                 Some(RetentionDecision::Delete { .. })
             )
         };
-        let kept: Vec<&KnownBackup> = catalog
-            .seen()
+        let kept: Vec<&CatalogedBackup> = catalog
+            .backups()
             .iter()
             .filter(|backup| !is_expired(backup))
             .collect();
@@ -155,28 +159,31 @@ impl Pruner {
 
     /// Removes the leftovers of interrupted writes from some of the retained backups. Each backup is cleaned only once,
     /// because nothing is uploaded to it after it has ended. Returns a message for each failure.
-    async fn sweep(&mut self, kept: &[&KnownBackup], catalog: &BackupCatalog) -> Vec<String> {
+    async fn sweep(&mut self, kept: &[&CatalogedBackup], catalog: &BackupCatalog) -> Vec<String> {
         let (interval, newest) = (self.settings.interval, catalog.newest());
         self.swept
             .retain(|backup| catalog.state_of(*backup).is_some());
-        let is_over = |backup: &&&KnownBackup| {
+        let is_over = |backup: &&&CatalogedBackup| {
             let since = catalog
                 .state_of(backup.id)
                 .map(|(_, since)| since.elapsed());
             let over = |since| may_remove_leftovers(backup, since, newest, interval);
             !self.swept.contains(&backup.id) && since.is_some_and(over)
         };
-        let over: Vec<&KnownBackup> = kept.iter().filter(is_over).copied().collect();
+        let over: Vec<&CatalogedBackup> = kept.iter().filter(is_over).copied().collect();
         let mut problems = Vec::new();
         for backup in over.into_iter().take(MAX_SWEPT_PER_PASS) {
-            match self.remove_leftovers(backup, settles_after(interval)).await {
+            match self
+                .remove_leftovers(backup, late_write_window(interval))
+                .await
+            {
                 Ok(true) => {
                     self.swept.insert(backup.id);
                 }
                 // The remaining temporary files are recent, and may belong to a slow writer.
                 Ok(false) => {}
                 Err(error) => {
-                    let why = chain(&error);
+                    let why = error_chain(&error);
                     problems.push(format!(
                         "Cannot remove leftover files from backup {}: {why}",
                         backup.id
@@ -190,12 +197,12 @@ impl Pruner {
     /// Removes leftovers that are older than `older`, and returns whether none remain.
     async fn remove_leftovers(
         &self,
-        backup: &KnownBackup,
+        backup: &CatalogedBackup,
         older: Duration,
     ) -> Result<bool, StoreError> {
         let left = self.backup_store.clear(backup.id, older).await?;
         // Remove directories only if the backup is empty: a verification may be writing its record to a real backup.
-        if left == 0 && backup.state == BackupState::Bare {
+        if left == 0 && backup.state == BackupState::EmptyDirectory {
             self.backup_store.remove_empty_folders(backup.id).await?;
         }
         Ok(left == 0)
@@ -205,7 +212,7 @@ impl Pruner {
     /// files have been written meanwhile. Returns whether it finished before `end`.
     async fn delete(
         &self,
-        decided: &KnownBackup,
+        decided: &CatalogedBackup,
         ours: &StoreId,
         why: &str,
         now: Utc,
@@ -251,7 +258,7 @@ impl Pruner {
         }
         let left = self
             .backup_store
-            .clear(backup, settles_after(self.settings.interval));
+            .clear(backup, late_write_window(self.settings.interval));
         let left = left.await?;
         self.backup_store.remove_empty_folders(backup).await?;
         if left > 0 || !settled {
@@ -268,14 +275,15 @@ impl Pruner {
 
     /// Whether the tombstone is old enough to be removed: no task can still write a late file, and the scheduler can no
     /// longer retry the backup's time slot.
-    fn is_old(&self, kind: Kind, since: Instant) -> bool {
-        kind == Kind::Tombstoned && since.elapsed() >= settles_after(self.settings.interval)
+    fn is_old(&self, kind: BackupStage, since: Instant) -> bool {
+        kind == BackupStage::Tombstoned
+            && since.elapsed() >= late_write_window(self.settings.interval)
     }
 
     /// Lists a batch of the backup's recognized files, and returns whether the listing is complete.
     async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupEntry>, bool)> {
         let inside = self.backup_store.entries_up_to(backup, BATCH).await?;
-        let ours = inside.ours.into_iter().map(|(entry, _)| entry);
+        let ours = inside.own_files.into_iter().map(|(entry, _)| entry);
         Ok((ours.collect(), inside.complete))
     }
 }
@@ -286,8 +294,8 @@ const IDENTIFYING_RANK: u8 = 2;
 /// The order in which files are deleted. The records that identify the backup are deleted last.
 fn deletion_rank(entry: BackupEntry) -> u8 {
     match entry {
-        BackupEntry::Payload(..) => 0,
-        BackupEntry::Part(..) | BackupEntry::Proof(..) | BackupEntry::Pin => 1,
+        BackupEntry::ShardFile(..) => 0,
+        BackupEntry::UploadResult(..) | BackupEntry::Verification(..) | BackupEntry::Pin => 1,
         BackupEntry::Manifest => IDENTIFYING_RANK,
         BackupEntry::Plan => 3,
         BackupEntry::Tombstone => 4,
@@ -295,17 +303,17 @@ fn deletion_rank(entry: BackupEntry) -> u8 {
 }
 
 /// Checks that an expired backup is unchanged since the retention decision, and so may be deleted.
-fn ensure_deletable(decided: &KnownBackup, now: &KnownBackup) -> Result<()> {
+fn ensure_deletable(decided: &CatalogedBackup, now: &CatalogedBackup) -> Result<()> {
     let same = match (&decided.state, &now.state) {
         (BackupState::Unfinished { .. }, BackupState::Unfinished { .. }) => true,
         // The catalog drops the contents of a backup with a tombstone, so they cannot be compared.
-        (BackupState::Made(before), BackupState::Made(after)) => {
+        (BackupState::Finished(before), BackupState::Finished(after)) => {
             decided.tombstoned || before == after
         }
-        (_, BackupState::Foreign(why) | BackupState::Unread(why)) => bail!("{why}"),
+        (_, BackupState::Foreign(why) | BackupState::Unreadable(why)) => bail!("{why}"),
         _ => false,
     };
-    let marks = |backup: &KnownBackup| {
+    let marks = |backup: &CatalogedBackup| {
         (
             backup.id,
             backup.pinned,

@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use ::repository::Pruned;
 use anyhow::{Context, Result, anyhow, bail};
-use planner::backup::catalog::KnownBackup;
+use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
 use planner::backup::prune::repository::{MAX_POSTPONEMENT, RepositoryStep, next_repository_step};
 use planner::records::backup::ids::BackupId;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::BackupStore;
-use super::repository::{BackupRepository, translated};
+use super::repository::{BackupRepository, to_store_error};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::runtime::due::{Due, Progress};
 use crate::store::{Op, StoreError};
 
@@ -52,7 +52,7 @@ impl RepositoryPruning {
     }
 
     /// The alarm text for a problem that an operator must fix before any space can be freed.
-    pub(super) fn stuck(&self) -> Option<String> {
+    pub(super) fn alarm(&self) -> Option<String> {
         self.stuck.clone()
     }
 
@@ -69,7 +69,7 @@ impl RepositoryPruning {
     /// is blocked. `is_put_off` receives how long the prune has been due, and may postpone it.
     pub(super) async fn poll(
         &mut self,
-        backups: &[KnownBackup],
+        backups: &[CatalogedBackup],
         is_put_off: impl FnOnce(Duration) -> bool,
     ) -> Result<()> {
         for backup in backups {
@@ -120,7 +120,7 @@ impl RepositoryPruning {
 
     fn missing_for(
         &mut self,
-        backups: &[KnownBackup],
+        backups: &[CatalogedBackup],
         snapshots: &BTreeSet<BackupId>,
     ) -> BTreeMap<BackupId, Duration> {
         self.missing_since.retain(|id, _| snapshots.contains(id));
@@ -133,8 +133,9 @@ impl RepositoryPruning {
     }
 
     fn ended(&mut self, pruned: Result<Pruned, StoreError>) -> Result<()> {
-        let why =
-            |error: &StoreError| format!("cannot prune the backup repository: {}", chain(error));
+        let why = |error: &StoreError| {
+            format!("cannot prune the backup repository: {}", error_chain(error))
+        };
         let is_persistent = |error: &&StoreError| error.is_damage() || error.is_full();
         self.stuck = pruned.as_ref().err().filter(is_persistent).map(why);
         let Pruned {
@@ -155,15 +156,15 @@ impl RepositoryPruning {
     /// Recreates the missing restic snapshot of a backup.
     async fn recreate_snapshot(&self, backup: BackupId) -> Result<()> {
         match self.backup_store.manifest(backup).await {
-            RecordRead::Good(manifest) => {
+            RecordRead::Valid(manifest) => {
                 let kept = self.backup_store.snapshot(&manifest, None).await;
                 kept.with_context(|| {
                     format!("cannot recreate the restic snapshot of backup {backup}")
                 })
             }
             // The backup has changed since the catalog was loaded.
-            RecordRead::Absent | RecordRead::Refused(_) => Ok(()),
-            RecordRead::Unread(why) => bail!(why),
+            RecordRead::Absent | RecordRead::Invalid(_) => Ok(()),
+            RecordRead::Unreadable(why) => bail!(why),
         }
     }
 }
@@ -173,7 +174,7 @@ fn snapshots(restic: &BackupRepository) -> Result<Option<BTreeSet<BackupId>>, St
     let Some(repository) = restic.existing()? else {
         return Ok(None);
     };
-    let all = repository.snapshots().map_err(translated)?;
+    let all = repository.snapshots().map_err(to_store_error)?;
     let tags = all.iter().flat_map(|(_, about)| &about.tags);
     Ok(Some(tags.filter_map(|tag| tag.parse().ok()).collect()))
 }
@@ -186,7 +187,11 @@ mod tests {
     #[tokio::test]
     async fn corruption_that_blocks_pruning_is_reported_until_a_prune_succeeds() {
         let bench = bench(LONG);
-        bench.backup_store.mend(LONG).await.unwrap();
+        bench
+            .backup_store
+            .find_repository_damage(LONG)
+            .await
+            .unwrap();
         let snapshots = bench.dir.path().join("restic/snapshots");
         std::fs::create_dir_all(&snapshots).unwrap();
         let damaged = snapshots.join("0".repeat(64));
@@ -203,13 +208,13 @@ mod tests {
                 .unwrap()
         };
         assert!(pruning.ended(prune().await).is_err());
-        assert!(pruning.stuck().unwrap().contains("snapshots/0000"));
+        assert!(pruning.alarm().unwrap().contains("snapshots/0000"));
         let idle =
-            |pruning: &RepositoryPruning| pruning.due(LONG).at("backup", Instant::now()).idle;
+            |pruning: &RepositoryPruning| pruning.due(LONG).at("backup", Instant::now()).idle_for;
         assert_eq!(idle(&pruning), None);
         std::fs::remove_file(damaged).unwrap();
         pruning.ended(prune().await).unwrap();
-        assert_eq!(pruning.stuck(), None);
+        assert_eq!(pruning.alarm(), None);
         assert!(idle(&pruning).is_some());
     }
 }

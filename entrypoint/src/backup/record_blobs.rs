@@ -1,6 +1,6 @@
 //! Reads and writes large records of a backup.
 
-use crate::store::read_back::fits;
+use crate::store::read_back::check_size;
 use crate::store::{Created, Key, Op, Store, StoreError, read_through};
 
 /// The maximum size of a record, for writing and reading. It bounds the memory use of PID 1. A plan needs a few
@@ -13,7 +13,7 @@ pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, Stor
         return Ok(None);
     };
     // The reader never returns more bytes than its reported size.
-    fits(key.as_str(), reader.size(), MAX_RECORD)?;
+    check_size(key.as_str(), reader.size(), MAX_RECORD)?;
     let mut bytes = Vec::new();
     read_through(reader.as_mut(), |part| {
         bytes.extend_from_slice(part);
@@ -25,12 +25,12 @@ pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, Stor
 /// Creates a record unless it exists. After a conflict or an ambiguous error, the record is read back to see whose
 /// write succeeded. [`Created::Ours`] is returned only once the record is durable, even if an earlier attempt wrote it.
 pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Created, StoreError> {
-    fits(key.as_str(), bytes.len() as u64, MAX_RECORD)?;
+    check_size(key.as_str(), bytes.len() as u64, MAX_RECORD)?;
     let Err(failed) = write(store, key, bytes) else {
         return Ok(Created::Ours);
     };
     let taken = matches!(failed, StoreError::AlreadyExists { .. });
-    if !taken && !failed.is_unclear() {
+    if !taken && !failed.may_have_succeeded() {
         return Err(failed);
     }
     let unclear = |error: StoreError| error.unclear(Op::Create, key.as_str());

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repository, Written};
 use planner::records::backup::ids::Sha256;
 
-use super::increment::{Increment, LocalShard, Remembered};
+use super::increment::{Increment, LocalShard, PreviousShardBackup};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::runtime::status::BackupBytes;
 use crate::store::{BlobReader, Cipher, Key, Prefix, Store, StoreError, remove_leftovers};
 
@@ -34,7 +34,7 @@ pub struct BackupRepository {
     /// Whether the repository is known to have a key file for `password`.
     password_added: AtomicBool,
     open: Mutex<Option<Arc<Repository>>>,
-    remembered: Mutex<HashMap<PathBuf, Remembered>>,
+    remembered: Mutex<HashMap<PathBuf, PreviousShardBackup>>,
     bytes: Mutex<BackupBytes>,
 }
 
@@ -83,7 +83,7 @@ impl BackupRepository {
     pub(super) fn open(&self) -> Result<Arc<Repository>, StoreError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(repository) = open.as_ref()
-            && repository.is_still_there().map_err(translated)?
+            && repository.is_still_there().map_err(to_store_error)?
         {
             return Ok(Arc::clone(repository));
         }
@@ -95,7 +95,7 @@ impl BackupRepository {
                 opened = Repository::open(files(), password);
             }
         }
-        let opened = opened.map_err(translated)?;
+        let opened = opened.map_err(to_store_error)?;
         Ok(Arc::clone(open.insert(Arc::new(opened))))
     }
 
@@ -118,8 +118,8 @@ impl BackupRepository {
     }
 
     /// Finds missing and corrupt files, so that new backups do not depend on them, and returns their names.
-    pub(super) fn mend(&self) -> Result<Vec<String>, StoreError> {
-        self.open()?.mend().map_err(translated)
+    pub(super) fn find_damage(&self) -> Result<Vec<String>, StoreError> {
+        self.open()?.mend().map_err(to_store_error)
     }
 
     /// Whether a password change still needs [`Self::add_password`]. It does not block.
@@ -133,7 +133,7 @@ impl BackupRepository {
         let Some(repository) = self.existing()? else {
             return Ok(());
         };
-        for file in repository.mend().map_err(translated)? {
+        for file in repository.mend().map_err(to_store_error)? {
             tracing::warn!(
                 event = events::REPOSITORY_MENDED,
                 "Backup repository file {file} was missing or corrupt"
@@ -152,29 +152,28 @@ impl BackupRepository {
         let Some(repository) = self.existing()? else {
             return Ok(Pruned::default());
         };
-        let (now, patience) = (jiff::Timestamp::now(), Patience::default());
+        let (now, grace_period) = (jiff::Timestamp::now(), Patience::default());
         // Remove leftovers first to free space. A file that cannot be removed must not stop the prune.
-        let young = patience.young.unsigned_abs();
+        let young = grace_period.young.unsigned_abs();
         if let Err(error) = remove_leftovers(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
-            tracing::warn!(event = events::BACKUP_KEPT, "{}", chain(&error));
+            tracing::warn!(event = events::BACKUP_KEPT, "{}", error_chain(&error));
         }
-        match repository.prune(now, patience).map_err(translated) {
-            Err(error) if error.is_full() => {
-                repository.prune_in_place(now, patience).map_err(translated)
-            }
+        match repository.prune(now, grace_period).map_err(to_store_error) {
+            Err(error) if error.is_full() => repository
+                .prune_in_place(now, grace_period)
+                .map_err(to_store_error),
             pruned => pruned,
         }
     }
 
     /// Starts storing a shard. If this write does not succeed, the next backup of the same kind reads the whole shard.
     pub(super) fn begin(&self, shard: &LocalShard) -> Result<Increment, StoreError> {
-        let writer = self.open()?.write().map_err(translated)?;
+        let writer = self.open()?.write().map_err(to_store_error)?;
         self.remembered().retain(|_, shard| !shard.is_obsolete());
         let before = match shard.is_final {
             true => self.remembered().remove(&shard.folder),
-            false => {
-                (self.remembered().get_mut(&shard.folder)).and_then(Remembered::for_regular_backup)
-            }
+            false => (self.remembered().get_mut(&shard.folder))
+                .and_then(PreviousShardBackup::for_regular_backup),
         };
         Ok(Increment::new(writer, shard.folder.clone(), before))
     }
@@ -183,7 +182,7 @@ impl BackupRepository {
     pub(super) fn finish(&self, shard: Increment) -> Result<Written, StoreError> {
         let folder = shard.folder().to_owned();
         self.bytes().read += shard.read();
-        let shard = shard.finish().map_err(translated)?;
+        let shard = shard.finish().map_err(to_store_error)?;
         let written = shard.written;
         self.remembered().insert(folder, shard);
         self.bytes().added += written.added;
@@ -194,7 +193,7 @@ impl BackupRepository {
         self.bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<PathBuf, Remembered>> {
+    fn remembered(&self) -> MutexGuard<'_, HashMap<PathBuf, PreviousShardBackup>> {
         self.remembered
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -216,7 +215,7 @@ impl BackupRepository {
             return Ok(None);
         };
         Ok(Some(Box::new(RepositoryFile(
-            open(&repository).map_err(translated)?,
+            open(&repository).map_err(to_store_error)?,
         ))))
     }
 }
@@ -230,12 +229,12 @@ impl BlobReader for RepositoryFile {
     }
 
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, StoreError> {
-        self.0.read(buffer).map_err(translated)
+        self.0.read(buffer).map_err(to_store_error)
     }
 }
 
 /// Converts a repository error, unwrapping the underlying store error if there is one.
-pub(super) fn translated(error: Error) -> StoreError {
+pub(super) fn to_store_error(error: Error) -> StoreError {
     match error {
         Error::Files(fault) => match fault.downcast::<StoreError>() {
             Ok(ours) => *ours,
@@ -291,13 +290,13 @@ impl StoreFiles {
         let mut writer = self.0.begin(key)?;
         writer.write(bytes)?;
         writer.finish()?;
-        let (mut unread, mut found) = (Some(bytes), 0);
+        let (mut unreadable, mut found) = (Some(bytes), 0);
         let exists = self.stream(key, |read| {
-            unread = unread.and_then(|unread| unread.strip_prefix(read));
+            unreadable = unreadable.and_then(|unreadable| unreadable.strip_prefix(read));
             found += read.len() as u64;
         })?;
         let (path, size) = (key.to_string(), bytes.len() as u64);
-        match (exists, unread) {
+        match (exists, unreadable) {
             (false, _) => Err(StoreError::Vanished { path }),
             (true, Some([])) => Ok(()),
             (true, _) => Err(StoreError::Incomplete { path, size, found }),

@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use super::BackupStore;
 use super::cluster_settings::{ClusterSettings, FILE};
-use super::repository::{BackupRepository, translated};
+use super::repository::{BackupRepository, to_store_error};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::{Op, StoreError};
 
 impl BackupStore {
@@ -22,7 +22,7 @@ impl BackupStore {
     ///
     /// # Errors
     /// The snapshot was not created, or may not have been. Do not write the manifest until a retry succeeds.
-    pub(super) async fn keep(
+    pub(super) async fn create_restic_snapshot(
         &self,
         manifest: &BackupManifest,
         settings: &ClusterSettings,
@@ -48,7 +48,9 @@ impl BackupStore {
                 return Ok(None);
             };
             match of(&repository, backup)?.first() {
-                Some(snapshot) => repository.small_file(*snapshot, FILE).map_err(translated),
+                Some(snapshot) => repository
+                    .small_file(*snapshot, FILE)
+                    .map_err(to_store_error),
                 None => Ok(None),
             }
         };
@@ -58,7 +60,7 @@ impl BackupStore {
                 Err(error) => format!("{FILE}: {error}"),
             },
             Ok(None) => format!("{FILE} is missing"),
-            Err(error) if error.is_damage() => chain(&error),
+            Err(error) if error.is_damage() => error_chain(&error),
             Err(error) => return Err(error),
         };
         tracing::warn!(
@@ -73,7 +75,7 @@ impl BackupStore {
     ///
     /// # Errors
     /// Fails only if the repository password is wrong.
-    pub(super) async fn mend(&self, timeout: Duration) -> Result<(), StoreError> {
+    pub(super) async fn find_repository_damage(&self, timeout: Duration) -> Result<(), StoreError> {
         match self.lost_files(timeout).await {
             Ok(files) => files.iter().for_each(|file| {
                 tracing::warn!(
@@ -82,7 +84,11 @@ impl BackupStore {
                 );
             }),
             Err(error) if error.is_wrong_password() => return Err(error),
-            Err(error) => tracing::warn!(event = events::REPOSITORY_UNCHECKED, "{}", chain(&error)),
+            Err(error) => tracing::warn!(
+                event = events::REPOSITORY_UNCHECKED,
+                "{}",
+                error_chain(&error)
+            ),
         }
         Ok(())
     }
@@ -101,7 +107,7 @@ impl BackupStore {
         // one of them. They are deleted with the backup.
         let keep = move |restic: &BackupRepository| {
             let kept = restic.open()?.keep(about, root, again);
-            kept.map(drop).map_err(translated)
+            kept.map(drop).map_err(to_store_error)
         };
         self.repository(Op::Publish, keep).await
     }
@@ -122,7 +128,7 @@ impl BackupStore {
 /// The restic snapshots tagged with this backup's ID.
 fn of(repository: &Repository, backup: BackupId) -> Result<Vec<::repository::Id>, StoreError> {
     let name = backup.to_string();
-    let all = repository.snapshots().map_err(translated)?;
+    let all = repository.snapshots().map_err(to_store_error)?;
     let own = all
         .into_iter()
         .filter(|(_, about)| about.tags.contains(&name));
@@ -132,7 +138,7 @@ fn of(repository: &Repository, backup: BackupId) -> Result<Vec<::repository::Id>
 fn forget(repository: &Repository, snapshots: Vec<::repository::Id>) -> Result<(), StoreError> {
     snapshots
         .into_iter()
-        .try_for_each(|id| repository.forget(id).map_err(translated))
+        .try_for_each(|id| repository.forget(id).map_err(to_store_error))
 }
 
 fn about(manifest: &BackupManifest) -> Result<Snapshot, StoreError> {

@@ -5,7 +5,7 @@
 //! read back after writing: of two concurrent requesters, the one whose request was overwritten gets an error.
 
 use axum::http::StatusCode;
-use planner::backup::request::{BackupRequest, HOLDS_PLACE_FOR, age};
+use planner::backup::request::{BLOCKS_OTHER_REQUESTS_FOR, BackupRequest, age};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::FORMAT;
@@ -85,7 +85,7 @@ pub(crate) enum RequestError {
     #[error("collection {0} does not exist")]
     NoCollection(CollectionName),
     /// Another request is still pending.
-    #[error("{by} already requested {} at {at}, and that backup has not started yet", what(.scope))]
+    #[error("{by} already requested {} at {at}, and that backup has not started yet", describe_scope(.scope))]
     Pending {
         by: String,
         scope: BackupScope,
@@ -95,7 +95,7 @@ pub(crate) enum RequestError {
     #[error("{0}")]
     Refused(String),
     #[error("system time is out of range")]
-    Clock,
+    InvalidSystemTime,
     #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// Reading the controller's pause record, or reading or writing the backup request, failed.
@@ -114,13 +114,15 @@ impl RequestError {
             | Self::Empty
             | Self::Pending { .. }
             | Self::Refused(_) => StatusCode::CONFLICT,
-            Self::Clock | Self::Qdrant(_) | Self::Metadata(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::InvalidSystemTime | Self::Qdrant(_) | Self::Metadata(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         }
     }
 }
 
 /// Describes the scope of a backup request, for messages.
-pub(crate) fn what(scope: &BackupScope) -> String {
+pub(crate) fn describe_scope(scope: &BackupScope) -> String {
     match scope {
         BackupScope::All => "a backup of all collections".to_owned(),
         BackupScope::One(name) => format!("a backup of collection {name}"),
@@ -145,7 +147,7 @@ impl BackupRequests {
     ///
     /// # Errors
     /// Fails if no backup could result, another request is pending, or the write cannot be confirmed.
-    pub(crate) async fn take(&self, request: RequestedBackup) -> Result<Record, RequestError> {
+    pub(crate) async fn submit(&self, request: RequestedBackup) -> Result<Record, RequestError> {
         let by = request.owner.trim();
         if by.is_empty() {
             return Err(RequestError::Invalid("a manual backup needs an owner"));
@@ -158,7 +160,7 @@ impl BackupRequests {
         if self.off {
             return Err(RequestError::Off);
         }
-        let at = now().ok_or(RequestError::Clock)?;
+        let at = now().ok_or(RequestError::InvalidSystemTime)?;
         if let Some(pause) = pause::read(&self.qdrant).await? {
             return Err(RequestError::Paused {
                 owner: pause.owner,
@@ -182,7 +184,7 @@ impl BackupRequests {
         };
         KEY.write(&self.qdrant, &record).await?;
         match read(&self.qdrant).await? {
-            StoredRequest::Request(other) if other.asked.token != record.token => {
+            StoredRequest::Request(other) if other.requester.token != record.token => {
                 Err(pending(other))
             }
             // The backup scheduler may already have picked up and removed the request.
@@ -202,7 +204,7 @@ impl BackupRequests {
 
 fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
     match stored {
-        StoredRequest::Request(request) if age(request.at, now) < HOLDS_PLACE_FOR => {
+        StoredRequest::Request(request) if age(request.at, now) < BLOCKS_OTHER_REQUESTS_FOR => {
             Err(pending(request))
         }
         StoredRequest::Refused(why) => Err(RequestError::Refused(why)),
@@ -212,7 +214,7 @@ fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
 
 fn pending(request: BackupRequest) -> RequestError {
     RequestError::Pending {
-        by: request.asked.by,
+        by: request.requester.by,
         scope: request.scope,
         at: request.at,
     }
@@ -222,8 +224,8 @@ impl From<BackupRequest> for Record {
     fn from(request: BackupRequest) -> Self {
         Self {
             format: FORMAT,
-            token: request.asked.token,
-            by: request.asked.by,
+            token: request.requester.token,
+            by: request.requester.by,
             scope: request.scope,
             at: request.at,
         }
@@ -236,9 +238,9 @@ pub(super) async fn read(client: &Client) -> Result<StoredRequest, MetadataError
 }
 
 /// Deletes the pending request from the cluster metadata, but only if it has this token.
-pub(super) async fn end(client: &Client, token: &Token) -> Result<(), MetadataError> {
+pub(super) async fn remove(client: &Client, token: &Token) -> Result<(), MetadataError> {
     match read(client).await? {
-        StoredRequest::Request(stored) if stored.asked.token == *token => {}
+        StoredRequest::Request(stored) if stored.requester.token == *token => {}
         _ => return Ok(()),
     }
     KEY.delete(client).await
@@ -254,7 +256,7 @@ fn on_record(read: Result<Option<Record>, MetadataError>) -> Result<StoredReques
             at,
             ..
         })) => Ok(StoredRequest::Request(BackupRequest {
-            asked: Requester { token, by },
+            requester: Requester { token, by },
             scope,
             at,
         })),
@@ -292,7 +294,7 @@ mod tests {
     #[test]
     fn request_record_round_trips() {
         let request = request();
-        assert_eq!(request.asked.by, "on call");
+        assert_eq!(request.requester.by, "on call");
         assert_eq!(request.scope, BackupScope::One("notes".into()));
         let again = serde_json::to_value(Record::from(request)).unwrap();
         assert_eq!(again, record());

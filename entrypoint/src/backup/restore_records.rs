@@ -9,14 +9,14 @@ use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::CollectionDescription;
 use planner::records::backup::ids::BackupId;
-use planner::records::{MARK, RestoreJob};
+use planner::records::{JOB_TOKEN_FIELD, RestoreJob};
 use qdrant_api::Client;
 
 use crate::qdrant::metadata::{self, MetadataError};
 
 /// The collections that a manual restore has only partially restored. If the restore record is unreadable, returns the
 /// collections that have a restore token in their metadata.
-pub(crate) async fn unfinished(
+pub(crate) async fn partly_restored(
     client: &Client,
     described: &CollectionDescriptions,
 ) -> BTreeSet<CollectionName> {
@@ -29,7 +29,7 @@ pub(crate) async fn unfinished(
         Err(_) => {
             let marked = |seen: &Observed<CollectionDescription>| {
                 let config = seen.known().map(|description| &description.config);
-                config.is_some_and(|config| config["metadata"].get(MARK).is_some())
+                config.is_some_and(|config| config["metadata"].get(JOB_TOKEN_FIELD).is_some())
             };
             let marked = described.iter().filter(|(_, seen)| marked(seen));
             marked.map(|(name, _)| name.clone()).collect()
@@ -38,7 +38,7 @@ pub(crate) async fn unfinished(
 }
 
 /// The ID of the backup that a manual restore is reading from this cluster's store, if any.
-pub(crate) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
+pub(crate) async fn backup_in_use(client: &Client) -> Result<Option<BackupId>, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.as_ref().and_then(other_store::own_backup_in_use))
 }
@@ -46,13 +46,13 @@ pub(crate) async fn reading(client: &Client) -> Result<Option<BackupId>, Metadat
 /// Whether a manual restore is running, from any store.
 pub(crate) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
-    Ok(job.is_some_and(|job| !job.is_over()))
+    Ok(job.is_some_and(|job| !job.has_ended()))
 }
 
 /// The collections that count as deleted in this generation although none of its backups lists them; see
 /// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
 /// safe because a later backup records them.
-pub(crate) async fn accepted(
+pub(crate) async fn accepted_as_deleted(
     client: &Client,
     generation: &GenerationId,
 ) -> BTreeSet<CollectionName> {
@@ -63,11 +63,13 @@ pub(crate) async fn accepted(
         ))
     };
     match read.await {
-        Ok((restore, decision)) => {
-            deleted_collections::accepted(generation, restore.as_ref(), decision.as_ref())
-        }
+        Ok((restore, decision)) => deleted_collections::accepted_as_deleted(
+            generation,
+            restore.as_ref(),
+            decision.as_ref(),
+        ),
         Err::<_, MetadataError>(error) => {
-            let why = crate::log::chain(&error);
+            let why = crate::log::error_chain(&error);
             tracing::debug!("Cannot read the restore records to find deleted collections: {why}");
             BTreeSet::new()
         }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, create_manifest};
 use planner::backup::create::plan::{
-    BackupOrder, CollectionDescriptions, NoPlan, PreviousSources, plan_backup, sources_of,
+    BackupPlanInput, CollectionDescriptions, NoPlan, PreviousSources, plan_backup, sources_of,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::backup::restore::deleted_collections::deleted;
+use planner::backup::restore::deleted_collections::deletions_to_record;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
@@ -22,17 +22,17 @@ use planner::records::backup::{
     PartOutcome, PartRecord, REPOSITORY_FORMAT,
 };
 use planner::repair::cluster_view::ClusterView;
-use planner::shutdown::final_backup::may_be_had;
+use planner::shutdown::final_backup::could_retry_include;
 use planner::time::Utc;
 use qdrant_api::Client;
 
 use super::catalog::BackupCatalog;
 use super::cluster_settings::ClusterSettings;
-use super::describe_collection::api_key;
+use super::describe_collection::api_shard_key;
 use super::{BackupStore, BackupStoreError, restore_records};
 use crate::events;
-use crate::log::chain;
-use crate::runtime::cluster::incomplete_copies::Incomplete;
+use crate::log::error_chain;
+use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
 use crate::store::{Created, StoreError};
 
 /// Replicas that could not be read for a backup. The next attempt chooses other replicas of those shards.
@@ -49,7 +49,7 @@ pub(super) enum Trigger {
 /// A fresh view of the cluster and its collections, used to plan or finish a backup.
 pub(super) struct Observation {
     pub(super) view: ClusterView,
-    pub(super) described: CollectionDescriptions,
+    pub(super) descriptions: CollectionDescriptions,
     pub(super) now: Utc,
 }
 
@@ -103,32 +103,35 @@ impl BackupRun<'_> {
         mut seen: Observation,
     ) -> Result<BackupPlan> {
         let mut order = self.order(backup, catalog, &mut seen).await;
-        order.failed_before.clone_from(failed);
+        order.failed_replicas.clone_from(failed);
         match trigger {
             Trigger::Schedule => {}
             Trigger::Request(request) => {
-                order.origin = BackupOrigin::Hand;
-                order.asked = Some(request.asked.clone());
+                order.origin = BackupOrigin::Manual;
+                order.requester = Some(request.requester.clone());
                 order.scope.clone_from(&request.scope);
             }
             Trigger::Shutdown(closed) => {
-                order.origin = BackupOrigin::Stop;
-                order.shut.clone_from(closed);
+                order.origin = BackupOrigin::Final;
+                order.closed_for.clone_from(closed);
                 // Time is short during a shutdown, so avoid source replicas that timed out in the previous backup.
-                let timed_out = order.previous.iter().filter(|(_, (_, bytes))| *bytes == 0);
+                let timed_out = order
+                    .previous_sources
+                    .iter()
+                    .filter(|(_, (_, bytes))| *bytes == 0);
                 order
-                    .failed_before
+                    .failed_replicas
                     .extend(timed_out.map(|(of, (peer, _))| (of.clone(), *peer)));
             }
         }
-        let plan = plan_backup(&order, &seen.view, &seen.described)
+        let plan = plan_backup(&order, &seen.view, &seen.descriptions)
             .map_err(|why: NoPlan| anyhow::Error::msg(why).context(format!("backup {backup}")))?;
         // Check for missing shards before the uploads start, so that no upload is wasted.
         for collection in plan.collections.iter().filter(|_| self.must_be_complete) {
             if let Some(missing) = collection
                 .missing
                 .iter()
-                .find(|missing| may_be_had(&seen.view, &collection.name, missing))
+                .find(|missing| could_retry_include(&seen.view, &collection.name, missing))
             {
                 bail!(
                     "collection {} cannot be backed up completely: {missing}",
@@ -147,7 +150,7 @@ impl BackupRun<'_> {
         timeout: Duration,
     ) -> Result<(), StoreError> {
         match plan.format == REPOSITORY_FORMAT {
-            true => self.backup_store.mend(timeout).await,
+            true => self.backup_store.find_repository_damage(timeout).await,
             false => Ok(()),
         }
     }
@@ -156,7 +159,10 @@ impl BackupRun<'_> {
     pub(super) async fn begin(&self, plan: &BackupPlan) -> Result<Created, BackupStoreError> {
         let created = self.backup_store.create(plan).await?;
         if created == Created::Ours {
-            let by = plan.asked.as_ref().map(|asked| asked.by.as_str());
+            let by = plan
+                .requester
+                .as_ref()
+                .map(|requested| requested.by.as_str());
             tracing::info!(
                 event = events::BACKUP_BEGUN,
                 by,
@@ -173,17 +179,17 @@ impl BackupRun<'_> {
         &self,
         plan: &BackupPlan,
         parts: &[PartRecord],
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<(BackupManifest, Created), NotFinished> {
-        let view = &seen.view;
+        let view = &observation.view;
         let end = ClusterAtEnd {
             view,
-            described: &seen.described,
+            descriptions: &observation.descriptions,
             source: &self.source,
-            now: seen.now,
+            now: observation.now,
         };
         let manifest = create_manifest(plan, parts, end).map_err(|why| match why {
-            NoManifest::Unread(why) => NotFinished::NotNow(why),
+            NoManifest::Unreadable(why) => NotFinished::NotNow(why),
             why => NotFinished::Never(why.to_string()),
         })?;
         for collection in manifest
@@ -194,7 +200,7 @@ impl BackupRun<'_> {
             if let Some(missing) = collection
                 .missing
                 .iter()
-                .find(|missing| may_be_had(view, &collection.name, missing))
+                .find(|missing| could_retry_include(view, &collection.name, missing))
             {
                 return Err(NotFinished::Never(format!(
                     "collection {} is incomplete: {missing}",
@@ -203,14 +209,17 @@ impl BackupRun<'_> {
             }
         }
         let settings = ClusterSettings::of(self.storage, view);
-        let kept = self.backup_store.keep(&manifest, &settings).await;
+        let kept = self
+            .backup_store
+            .create_restic_snapshot(&manifest, &settings)
+            .await;
         kept.map_err(|error| match error.is_damage() {
             // Some data has been lost from the repository since its upload. The next backup uploads it again.
-            true => NotFinished::Never(chain(&error)),
-            false => NotFinished::NotNow(chain(&error)),
+            true => NotFinished::Never(error_chain(&error)),
+            false => NotFinished::NotNow(error_chain(&error)),
         })?;
         let created = self.backup_store.create(&manifest).await;
-        let created = created.map_err(|error| NotFinished::NotNow(chain(&error)))?;
+        let created = created.map_err(|error| NotFinished::NotNow(error_chain(&error)))?;
         if created == Created::Ours {
             log_finished(&manifest);
         }
@@ -224,26 +233,27 @@ impl BackupRun<'_> {
         backup: BackupId,
         catalog: &BackupCatalog,
         seen: &mut Observation,
-    ) -> BackupOrder {
-        let (view, described, source) = (&mut seen.view, &mut seen.described, self.source.clone());
-        match Incomplete::read(self.client).await {
+    ) -> BackupPlanInput {
+        let (view, described, source) =
+            (&mut seen.view, &mut seen.descriptions, self.source.clone());
+        match IncompleteReplicaRecord::read(self.client).await {
             Ok(incomplete) => incomplete.mark(view),
             // A backup from a possibly stale replica is better than none.
             Err(error) => tracing::info!(
                 event = events::BACKUP_WAITS,
                 "Cannot read which replicas are marked incomplete, so the backup may use any Active replica: {}",
-                chain(&error)
+                error_chain(&error)
             ),
         }
-        let unfinished = restore_records::unfinished(self.client, described).await;
+        let partly_restored = restore_records::partly_restored(self.client, described).await;
         for (name, _) in view
-            .known()
+            .readable_collections()
             .filter(|(_, collection)| !collection.transfers.is_empty())
         {
             let keyed = described
                 .get(name)
                 .and_then(Observed::known)
-                .is_some_and(|collection| !collection.keys.is_empty());
+                .is_some_and(|collection| !collection.shard_keys.is_empty());
             if keyed && let Err(why) = self.promoted_keys_are_new(name, catalog).await {
                 described.insert(name.clone(), Observed::Unknown(format!("{why:#}")));
             }
@@ -255,29 +265,29 @@ impl BackupRun<'_> {
             .into_iter()
             .flat_map(BTreeMap::keys);
         let present = all
-            .filter(|name| !unfinished.contains(*name))
+            .filter(|name| !partly_restored.contains(*name))
             .cloned()
             .collect();
-        let accepted = restore_records::accepted(self.client, &source.generation).await;
-        BackupOrder {
+        let accepted = restore_records::accepted_as_deleted(self.client, &source.generation).await;
+        BackupPlanInput {
             backup,
-            origin: BackupOrigin::Clock,
-            asked: None,
+            origin: BackupOrigin::Scheduled,
+            requester: None,
             scope: BackupScope::All,
-            deleted: deleted(
-                catalog.seen(),
+            deleted: deletions_to_record(
+                catalog.backups(),
                 backup,
                 &source.generation,
                 &present,
                 &accepted,
             ),
             source,
-            repository: self.repository,
+            uses_repository: self.repository,
             now: seen.now,
-            unfinished,
-            failed_before: BTreeSet::new(),
-            shut: BTreeMap::new(),
-            previous: self.previous_sources(catalog, &present).await,
+            partly_restored,
+            failed_replicas: BTreeSet::new(),
+            closed_for: BTreeMap::new(),
+            previous_sources: self.previous_sources(catalog, &present).await,
         }
     }
 
@@ -288,29 +298,29 @@ impl BackupRun<'_> {
         catalog: &BackupCatalog,
         names: &BTreeSet<CollectionName>,
     ) -> PreviousSources {
-        let mut wanted = names.clone();
+        let mut desired = names.clone();
         let mut sources = PreviousSources::new();
-        for seen in catalog.seen().iter().rev() {
+        for seen in catalog.backups().iter().rev() {
             // Consider only backups of this generation, because the peers of earlier generations no longer exist.
             let ours = seen
                 .contents()
                 .filter(|it| it.generation == self.source.generation);
-            if !ours.is_some_and(|it| it.collections.keys().any(|name| wanted.contains(name))) {
+            if !ours.is_some_and(|it| it.collections.keys().any(|name| desired.contains(name))) {
                 continue;
             }
-            let RecordRead::Good(manifest) = self.backup_store.manifest(seen.id).await else {
+            let RecordRead::Valid(manifest) = self.backup_store.manifest(seen.id).await else {
                 tracing::debug!("Cannot read the source replicas of backup {}", seen.id);
                 break;
             };
             for entry in &manifest.collections {
-                if wanted.contains(&entry.name) {
+                if desired.contains(&entry.name) {
                     // Sources from newer backups take precedence.
                     for (shard, source) in sources_of(entry) {
                         sources.entry(shard).or_insert(source);
                     }
                 }
                 if entry.complete {
-                    wanted.remove(&entry.name);
+                    desired.remove(&entry.name);
                 }
             }
         }
@@ -333,7 +343,7 @@ impl BackupRun<'_> {
                  into it"
             );
         }
-        let complete = catalog.seen().iter().filter_map(|backup| {
+        let complete = catalog.backups().iter().filter_map(|backup| {
             backup
                 .contents()?
                 .collections
@@ -345,7 +355,7 @@ impl BackupRun<'_> {
             return Ok(());
         };
         let manifest = self.backup_store.manifest(newest);
-        let RecordRead::Good(manifest) = manifest.await else {
+        let RecordRead::Valid(manifest) = manifest.await else {
             bail!("points are being copied into a shard key, and backup {newest} cannot be read");
         };
         let before = manifest
@@ -354,8 +364,8 @@ impl BackupRun<'_> {
             .filter(|collection| collection.name == *name);
         let keys = before
             .flat_map(|collection| &collection.description)
-            .flat_map(|collection| collection.keys.values());
-        match keys.map(api_key).find(|key| promoted.contains(key)) {
+            .flat_map(|collection| collection.shard_keys.values());
+        match keys.map(api_shard_key).find(|key| promoted.contains(key)) {
             Some(key) => Err(anyhow!(
                 "the shard key {key} is not Active while points are copied into it"
             )),
@@ -365,7 +375,7 @@ impl BackupRun<'_> {
 }
 
 /// The replicas whose upload failed in this backup.
-pub(super) fn failed(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas {
+pub(super) fn failed_replicas(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas {
     let failed = parts
         .iter()
         .filter(|part| matches!(part.outcome, PartOutcome::Failed(_)));
@@ -426,10 +436,10 @@ pub(crate) fn describe_incomplete(manifest: &BackupManifest) -> Vec<String> {
         .collections
         .iter()
         .filter(|collection| !collection.complete);
-    lacking.map(lack).collect()
+    lacking.map(describe_missing).collect()
 }
 
-pub(super) fn lack(collection: &CollectionEntry) -> String {
+pub(super) fn describe_missing(collection: &CollectionEntry) -> String {
     match collection.missing.first() {
         Some(missing) => format!("{}: {missing}", collection.name),
         None => collection.name.to_string(),

@@ -15,7 +15,7 @@ use planner::records::backup::{CollectionDescription, ShardKey};
 use qdrant_api::{Client, Error, Nearest, PointId, WholePoint};
 use serde_json::Value;
 
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::sha256;
 
 /// Reads sample points from one local shard.
@@ -28,7 +28,7 @@ pub(crate) struct Sampler {
 }
 
 /// The sample points as read before the shard's upload.
-pub(crate) struct Before {
+pub(crate) struct SampleBeforeUpload {
     ids: Vec<PointId>,
     sampled: SampledPoints,
 }
@@ -46,28 +46,28 @@ impl Sampler {
 
     /// Restricts searches to this shard's shard key. With custom sharding, a point id may exist under several keys.
     #[must_use]
-    pub(crate) fn keyed(self, description: Option<&CollectionDescription>) -> Self {
-        let key = description.and_then(|what| what.keys.get(&ShardId(self.shard)));
+    pub(crate) fn with_shard_key(self, description: Option<&CollectionDescription>) -> Self {
+        let key = description.and_then(|what| what.shard_keys.get(&ShardId(self.shard)));
         let key = key.map(|key| match key {
             ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
-            ShardKey::Word(word) => qdrant_api::ShardKey::Keyword(word.clone()),
+            ShardKey::Text(word) => qdrant_api::ShardKey::Keyword(word.clone()),
         });
         Self { key, ..self }
     }
 
     /// Picks and reads sample points from a shard of about `count` points. A backup is valid without samples, so errors
     /// are only logged.
-    pub(crate) async fn before(&self, count: u64) -> Option<Before> {
+    pub(crate) async fn before(&self, count: u64) -> Option<SampleBeforeUpload> {
         let result = async {
             let ids = self.pick(count).await?;
             let sampled = self.read(&ids, None).await?;
-            Ok(Before { ids, sampled })
+            Ok(SampleBeforeUpload { ids, sampled })
         };
         self.or_none(result.await)
     }
 
     /// Reads the sample points again, and returns those that have not changed.
-    pub(crate) async fn after(&self, before: Option<Before>) -> Option<Samples> {
+    pub(crate) async fn after(&self, before: Option<SampleBeforeUpload>) -> Option<Samples> {
         let before = before?;
         let by: Vec<_> = queries(&before.sampled.searches);
         let after = self.or_none(self.read(&before.ids, Some(&by)).await)?;
@@ -76,12 +76,12 @@ impl Sampler {
         (!points.is_empty()).then_some(Samples {
             points,
             searches,
-            sum,
+            checksum: sum,
         })
     }
 
     /// Reads the recorded sample points and repeats their searches.
-    pub(crate) async fn again(&self, samples: &Samples) -> Result<SampledPoints, Error> {
+    pub(crate) async fn resample(&self, samples: &Samples) -> Result<SampledPoints, Error> {
         let ids: Vec<_> = samples
             .points
             .iter()
@@ -93,7 +93,7 @@ impl Sampler {
     fn or_none<T>(&self, result: Result<T, Error>) -> Option<T> {
         let (collection, shard) = (&self.collection, self.shard);
         let failed = |error: &Error| {
-            let why = chain(error);
+            let why = error_chain(error);
             tracing::debug!("Cannot sample points of shard {shard} of {collection}: {why}");
         };
         result.inspect_err(failed).ok()
@@ -192,7 +192,7 @@ impl Sampler {
 
 /// Whether the recorded samples still match their checksum.
 pub(crate) fn is_intact(samples: &Samples) -> bool {
-    sum(&samples.points, &samples.searches) == Some(samples.sum)
+    sum(&samples.points, &samples.searches) == Some(samples.checksum)
 }
 
 fn sum(points: &[Sample], searches: &[Search]) -> Option<Sha256> {
@@ -319,7 +319,7 @@ mod tests {
         let samples = |byte| Samples {
             points: vec![point(byte)],
             searches: Vec::new(),
-            sum: sum(&[point(1)], &[]).unwrap(),
+            checksum: sum(&[point(1)], &[]).unwrap(),
         };
         assert!(is_intact(&samples(1)));
         assert!(!is_intact(&samples(3)));

@@ -25,16 +25,18 @@ use super::repository::{BackupRepository, FOLDER};
 use super::{BackupStoreError, FileError, key, record_blobs};
 use crate::config::Config;
 use crate::config::Secret;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::platform::priority;
 use crate::store::blocking::{Call, Job, Pool};
-use crate::store::{Cipher, Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_leftovers};
+use crate::store::{
+    Cipher, Created, HungCall, Key, Op, Prefix, Store, StoreError, remove_leftovers,
+};
 
 /// The maximum number of files in one backup that [`BackupStore::entries`] lists in memory.
 const MAX_INSIDE: usize = 64 * 1024;
 
 /// The maximum number of concurrent record reads when their order does not matter.
-pub(super) const UNORDERED: usize = 16;
+pub(super) const MAX_CONCURRENT_READS: usize = 16;
 
 /// The maximum number of concurrent file reads. Each takes a thread and about 1 MiB of memory, and more concurrency
 /// does not speed up a node's recovery.
@@ -83,7 +85,7 @@ struct Shared {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupFiles {
     /// The files that belong to the backup, with their sizes in bytes, sorted.
-    pub ours: Vec<(BackupEntry, u64)>,
+    pub own_files: Vec<(BackupEntry, u64)>,
     /// The paths of unrecognized files. They are never deleted, so they keep the directory from being removed.
     pub foreign: Vec<String>,
     /// Whether the listing is complete rather than cut off at a limit.
@@ -134,8 +136,8 @@ impl BackupStore {
             files: call_timeout.max(store.blob_timeout()),
             restic: Arc::new(restic),
             store,
-            records: Pool::resident("backup-records"),
-            many_records: Pool::new("backup-catalog", UNORDERED),
+            records: Pool::with_permanent_thread("backup-records"),
+            many_records: Pool::new("backup-catalog", MAX_CONCURRENT_READS),
             written: Pool::new("backup-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),
@@ -159,7 +161,7 @@ impl BackupStore {
         }
     }
 
-    /// A handle for reading thousands of records, [`UNORDERED`] at a time.
+    /// A handle for reading thousands of records, [`MAX_CONCURRENT_READS`] at a time.
     pub(super) fn unordered(&self) -> Self {
         Self {
             unordered: true,
@@ -180,7 +182,7 @@ impl BackupStore {
 
     /// The calls and file transfers that have exceeded their timeout and are still running.
     #[must_use]
-    pub fn stuck(&self) -> Vec<Stuck> {
+    pub fn hung_calls(&self) -> Vec<HungCall> {
         let Shared {
             records,
             many_records,
@@ -190,13 +192,13 @@ impl BackupStore {
         } = self.shared.as_ref();
         [records, many_records, written, read]
             .into_iter()
-            .flat_map(Pool::stuck)
+            .flat_map(Pool::hung_calls)
             .collect()
     }
 
     /// Whether a read or write of a backup record has exceeded its timeout and is still running.
-    pub(super) fn hangs(&self) -> bool {
-        !self.shared.records.stuck().is_empty()
+    pub(super) fn has_hung_call(&self) -> bool {
+        !self.shared.records.hung_calls().is_empty()
     }
 
     /// Lists the directories whose name is a backup id. Only their records show whether they are valid backups.
@@ -204,8 +206,8 @@ impl BackupStore {
     /// # Errors
     /// A store error: [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
     pub async fn backups(&self) -> Result<BTreeSet<BackupId>, StoreError> {
-        let prefix = Prefix::new(layout::SETS)?;
-        let names = self.ask(Op::List, prefix.as_str().to_owned(), move |s| {
+        let prefix = Prefix::new(layout::BACKUPS_FOLDER)?;
+        let names = self.call_store(Op::List, prefix.as_str().to_owned(), move |s| {
             s.folders(&prefix)
         });
         let names = names.await?;
@@ -219,15 +221,15 @@ impl BackupStore {
         match self.load(backup, entry).await {
             Ok(None) => RecordRead::Absent,
             Ok(Some(bytes)) => match read(&folder, &path, &bytes) {
-                Ok(record) => RecordRead::Good(record),
-                Err(refusal) => RecordRead::Refused(refusal),
+                Ok(record) => RecordRead::Valid(record),
+                Err(refusal) => RecordRead::Invalid(refusal),
             },
-            Err(StoreError::TooLarge { size, .. }) => RecordRead::Refused(RecordRefusal {
+            Err(StoreError::TooLarge { size, .. }) => RecordRead::Invalid(RecordRefusal {
                 folder,
                 path,
                 fault: RecordFault::TooLarge(size),
             }),
-            Err(error) => RecordRead::Unread(chain(&error)),
+            Err(error) => RecordRead::Unreadable(error_chain(&error)),
         }
     }
 
@@ -237,7 +239,7 @@ impl BackupStore {
         entry: BackupEntry,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let key = key(backup, entry)?;
-        self.ask(Op::Read, key.as_str().to_owned(), move |store| {
+        self.call_store(Op::Read, key.as_str().to_owned(), move |store| {
             record_blobs::load(store, &key)
         })
         .await
@@ -247,7 +249,7 @@ impl BackupStore {
     /// writer of identical bytes gets it too, so a retry after a lost response is safe.
     ///
     /// # Errors
-    /// If [`BackupStoreError::is_unclear`], the write may have taken effect or still may, and the caller should retry.
+    /// If [`BackupStoreError::may_have_succeeded`], the write may have taken effect or still may, and the caller should retry.
     /// Otherwise nothing was written.
     pub async fn create<R: Record + Serialize>(
         &self,
@@ -261,8 +263,8 @@ impl BackupStore {
             source,
         })?;
         // Validate first: records are immutable, and an invalid one makes a complete backup unusable.
-        read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::Unbelievable)?;
-        let created = self.ask(Op::Create, key.as_str().to_owned(), move |store| {
+        read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::InvalidRecord)?;
+        let created = self.call_store(Op::Create, key.as_str().to_owned(), move |store| {
             record_blobs::create(store, &key, &bytes)
         });
         Ok(created.await?)
@@ -276,14 +278,14 @@ impl BackupStore {
         let folder = layout::backup_folder(backup);
         let prefix = Prefix::new(format!("{folder}/{}", layout::VERIFICATIONS))?;
         let keys = self
-            .ask(Op::List, prefix.as_str().to_owned(), move |s| {
+            .call_store(Op::List, prefix.as_str().to_owned(), move |s| {
                 s.list(&prefix)
             })
             .await?;
         let ours = keys.iter().filter_map(|key| path_in_backup(&folder, key));
         let ours = ours.filter_map(BackupEntry::of);
         Ok(ours
-            .filter(|e| matches!(e, BackupEntry::Proof(..)))
+            .filter(|e| matches!(e, BackupEntry::Verification(..)))
             .collect())
     }
 
@@ -314,7 +316,7 @@ impl BackupStore {
     ) -> Result<BackupFiles, StoreError> {
         let folder = layout::backup_folder(backup);
         let prefix = Prefix::new(&folder)?;
-        let inside = self.ask(Op::List, prefix.as_str().to_owned(), move |store| {
+        let inside = self.call_store(Op::List, prefix.as_str().to_owned(), move |store| {
             let mut inside = BackupFiles {
                 complete: true,
                 ..BackupFiles::default()
@@ -323,12 +325,12 @@ impl BackupStore {
                 let Some(path) = path_in_backup(&folder, &listed.key) else {
                     return ControlFlow::Continue(());
                 };
-                if inside.ours.len() + inside.foreign.len() >= most {
+                if inside.own_files.len() + inside.foreign.len() >= most {
                     inside.complete = false;
                     return ControlFlow::Break(());
                 }
                 match BackupEntry::of(path) {
-                    Some(entry) => inside.ours.push((entry, listed.size)),
+                    Some(entry) => inside.own_files.push((entry, listed.size)),
                     None => inside.foreign.push(path.to_owned()),
                 }
                 ControlFlow::Continue(())
@@ -336,7 +338,7 @@ impl BackupStore {
             Ok(inside)
         });
         let mut inside = inside.await?;
-        inside.ours.sort();
+        inside.own_files.sort();
         inside.foreign.sort();
         Ok(inside)
     }
@@ -348,7 +350,7 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn remove(&self, backup: BackupId, entry: BackupEntry) -> Result<bool, StoreError> {
         let key = key(backup, entry)?;
-        self.ask(Op::Remove, key.as_str().to_owned(), move |store| {
+        self.call_store(Op::Remove, key.as_str().to_owned(), move |store| {
             store.remove_blob(&key)
         })
         .await
@@ -361,7 +363,7 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn clear(&self, backup: BackupId, older: Duration) -> Result<usize, StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
-        self.ask(Op::Remove, prefix.as_str().to_owned(), move |store| {
+        self.call_store(Op::Remove, prefix.as_str().to_owned(), move |store| {
             remove_leftovers(store, &prefix, older)
         })
         .await
@@ -374,7 +376,7 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn remove_empty_folders(&self, backup: BackupId) -> Result<(), StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
-        let folded = self.ask(Op::Remove, prefix.as_str().to_owned(), move |store| {
+        let folded = self.call_store(Op::Remove, prefix.as_str().to_owned(), move |store| {
             for folder in store.folders(&prefix)? {
                 store.prune(&Prefix::new(prefix.join(&folder)?.as_str())?);
             }
@@ -388,8 +390,8 @@ impl BackupStore {
     /// file. Files are written one at a time, and the call waits up to the file timeout for its turn.
     ///
     /// # Errors
-    /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::Stuck`] immediately while an earlier
-    /// file's thread hangs; [`FileError::Occupied`]; [`FileError::Hangs`]; or a store error.
+    /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::EarlierFileHangs`] immediately while an earlier
+    /// file's thread hangs; [`FileError::TooManyOpenFiles`]; [`FileError::TimedOut`]; or a store error.
     pub async fn file(
         &self,
         backup: BackupId,
@@ -399,7 +401,7 @@ impl BackupStore {
         repository: Option<LocalShard>,
     ) -> Result<FileWriter, FileError> {
         let key =
-            key(backup, BackupEntry::Payload(index, shard, peer)).map_err(StoreError::from)?;
+            key(backup, BackupEntry::ShardFile(index, shard, peer)).map_err(StoreError::from)?;
         let Shared {
             store,
             written,
@@ -423,7 +425,7 @@ impl BackupStore {
     /// check that the backup is valid.
     ///
     /// # Errors
-    /// [`FileError::Stuck`] immediately while all reader threads hang; [`FileError::Occupied`]; [`FileError::Hangs`];
+    /// [`FileError::EarlierFileHangs`] immediately while all reader threads hang; [`FileError::TooManyOpenFiles`]; [`FileError::TimedOut`];
     /// or a store error.
     pub async fn open(
         &self,
@@ -445,7 +447,7 @@ impl BackupStore {
         longest: Duration,
         within: Option<Duration>,
     ) -> Result<Option<FileReader>, FileError> {
-        let entry = BackupEntry::Payload(index, file.shard, file.peer);
+        let entry = BackupEntry::ShardFile(index, file.shard, file.peer);
         let key = key(backup, entry).map_err(StoreError::from)?;
         let Shared {
             store,
@@ -491,7 +493,10 @@ impl BackupStore {
     ) -> Result<Vec<String>, StoreError> {
         let call = Call::new(Op::Write, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
-        self.shared.mending.write(call, move || restic.mend()).await
+        self.shared
+            .mending
+            .write(call, move || restic.find_damage())
+            .await
     }
 
     /// During a password change, writes the repository's key file for the new password if it does not exist yet.
@@ -508,7 +513,7 @@ impl BackupStore {
     }
 
     /// The number of bytes of backup files that this task has served to Qdrant for restores.
-    pub(crate) fn served(&self) -> u64 {
+    pub(crate) fn bytes_served(&self) -> u64 {
         self.served.load(Ordering::Relaxed)
     }
 
@@ -532,7 +537,7 @@ impl BackupStore {
         begun.await.map_err(|why| call.not_begun(why))
     }
 
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) async fn call_store<T: Send + 'static>(
         &self,
         op: Op,
         path: String,

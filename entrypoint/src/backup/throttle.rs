@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch as channel;
 
-use crate::backup::worker::BackupCall;
+use crate::backup::worker::BackupAssignment;
 
 /// The read limit in bytes per second. Verification is not urgent, and all tasks share the store's throughput.
 const RATE: u64 = 32 << 20;
@@ -17,7 +17,7 @@ const BURST: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct ReadThrottle {
     /// Reports the running backup, during which reads pause. If this field is `None`, throttling is disabled.
-    calls: Option<channel::Receiver<Option<BackupCall>>>,
+    calls: Option<channel::Receiver<Option<BackupAssignment>>>,
     /// When the next read is allowed.
     next: Instant,
     /// Counts the bytes read, for a progress report.
@@ -27,7 +27,7 @@ pub(crate) struct ReadThrottle {
 impl ReadThrottle {
     /// A throttle without any limit.
     #[must_use]
-    pub(crate) fn open() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self {
             calls: None,
             next: Instant::now(),
@@ -40,21 +40,21 @@ impl ReadThrottle {
     pub(crate) fn counting(counter: Arc<AtomicU64>) -> Self {
         Self {
             counter: Some(counter),
-            ..Self::open()
+            ..Self::unlimited()
         }
     }
 
     /// A throttle that enforces [`RATE`] and pauses while `calls` holds a running backup.
     #[must_use]
-    pub(crate) fn slow(calls: channel::Receiver<Option<BackupCall>>) -> Self {
+    pub(crate) fn rate_limited(calls: channel::Receiver<Option<BackupAssignment>>) -> Self {
         Self {
             calls: Some(calls),
-            ..Self::open()
+            ..Self::unlimited()
         }
     }
 
     /// Accounts for `bytes` read, and waits until reading may continue.
-    pub(crate) async fn pass(&mut self, bytes: usize) {
+    pub(crate) async fn acquire(&mut self, bytes: usize) {
         if let Some(counter) = &self.counter {
             counter.fetch_add(bytes as u64, Ordering::Relaxed);
             // Hashing shares its thread with the reconcile loop.
@@ -81,10 +81,10 @@ mod tests {
     #[tokio::test]
     async fn reads_are_limited_to_the_rate() {
         let (_calls, receiver) = channel::channel(None);
-        let mut throttle = ReadThrottle::slow(receiver);
+        let mut throttle = ReadThrottle::rate_limited(receiver);
         let began = Instant::now();
         for _ in 0..64 {
-            throttle.pass(256 * 1024).await;
+            throttle.acquire(256 * 1024).await;
         }
         let took = began.elapsed();
         assert!(took >= Duration::from_millis(390), "{took:?}");
@@ -92,7 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_pause_while_a_backup_is_running() {
-        let call = BackupCall {
+        let call = BackupAssignment {
             backup: "20260228T091500Z".parse().unwrap(),
             generation: GenerationId {
                 number: 1,
@@ -101,10 +101,10 @@ mod tests {
             peer: PeerId(1),
         };
         let (calls, receiver) = channel::channel(Some(call));
-        let mut throttle = ReadThrottle::slow(receiver);
-        let held = tokio::time::timeout(Duration::from_millis(50), throttle.pass(1)).await;
+        let mut throttle = ReadThrottle::rate_limited(receiver);
+        let held = tokio::time::timeout(Duration::from_millis(50), throttle.acquire(1)).await;
         assert!(held.is_err());
         calls.send_replace(None);
-        throttle.pass(1).await;
+        throttle.acquire(1).await;
     }
 }

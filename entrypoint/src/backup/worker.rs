@@ -14,8 +14,8 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::read::Record;
 use planner::records::backup::{
-    BackupOrigin, BackupPlan, EXACT_LIMIT, Holder, PartOutcome, PartRecord, PlannedCollection,
-    PointCount, REPOSITORY_FORMAT, StoredFile,
+    BackupOrigin, BackupPlan, EXACT_COUNT_LIMIT, PartOutcome, PartRecord, PlannedCollection,
+    PointCount, REPOSITORY_FORMAT, SourceNode, StoredFile,
 };
 use qdrant_api::{Client, ReplicaState};
 use tokio::sync::watch as channel;
@@ -25,7 +25,7 @@ use super::increment::LocalShard;
 use super::sample_points::Sampler;
 use super::{BackupStore, FileError, now};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// How long a snapshot stream may deliver no data. Qdrant pauses while it reads a segment from disk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A running backup, with the generation and peer id under which this task takes part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BackupCall {
+pub(crate) struct BackupAssignment {
     /// The backup ID from the leader's node report.
     pub backup: BackupId,
     /// The generation that this task belongs to.
@@ -72,7 +72,7 @@ enum UploadError {
 }
 
 /// A store error that is worth retrying, with its message.
-struct Unread(String);
+struct Unreadable(String);
 
 /// The state and point count of the local replica.
 struct ReplicaStatus {
@@ -99,11 +99,11 @@ impl BackupWorker {
 
     /// Uploads this task's shards for every backup that the leader announces, until the reconcile loop stops. If the
     /// leader withdraws or replaces the backup, the running upload is canceled and its partial file is discarded.
-    pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupCall>>) {
+    pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupAssignment>>) {
         loop {
             let call = calls.borrow_and_update().clone();
             let withdrawn = async {
-                let same = |now: &Option<BackupCall>| *now == call;
+                let same = |now: &Option<BackupAssignment>| *now == call;
                 calls.wait_for(|now| !same(now)).await.map(drop)
             };
             let ended = match call.clone().filter(|call| self.done != Some(call.backup)) {
@@ -123,14 +123,14 @@ impl BackupWorker {
     }
 
     /// Uploads all shards that the plan assigns to this task. Retries for as long as the store is unavailable.
-    pub(super) async fn upload_all(&self, call: &BackupCall) {
-        while let Err(Unread(why)) = self.take(call).await {
+    pub(super) async fn upload_all(&self, call: &BackupAssignment) {
+        while let Err(Unreadable(why)) = self.take(call).await {
             log_not_uploading(call.backup, &why);
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn take(&self, call: &BackupCall) -> Result<(), Unread> {
+    async fn take(&self, call: &BackupAssignment) -> Result<(), Unreadable> {
         let plan: BackupPlan = match self.read(call.backup, BackupEntry::Plan).await? {
             Some(plan) => plan,
             None => return Ok(()),
@@ -139,7 +139,7 @@ impl BackupWorker {
             log_not_uploading(call.backup, "the backup was planned in another generation");
             return Ok(());
         }
-        let own = Holder {
+        let own = SourceNode {
             peer: call.peer,
             task: self.task.clone(),
         };
@@ -157,18 +157,18 @@ impl BackupWorker {
     }
 
     /// Whether the backup is being deleted or no longer exists.
-    async fn is_aborted(&self, backup: BackupId) -> Result<bool, Unread> {
+    async fn is_aborted(&self, backup: BackupId) -> Result<bool, Unreadable> {
         let deletion = self.backup_store.deletion(backup).await;
         if deletion
-            .map_err(|error| Unread(error.to_string()))?
+            .map_err(|error| Unreadable(error.to_string()))?
             .is_some()
         {
             return Ok(true);
         }
         match self.backup_store.plan(backup).await {
-            RecordRead::Unread(why) => Err(Unread(why)),
+            RecordRead::Unreadable(why) => Err(Unreadable(why)),
             RecordRead::Absent => Ok(true),
-            RecordRead::Good(_) | RecordRead::Refused(_) => Ok(false),
+            RecordRead::Valid(_) | RecordRead::Invalid(_) => Ok(false),
         }
     }
 
@@ -177,14 +177,16 @@ impl BackupWorker {
         &self,
         backup: BackupId,
         entry: BackupEntry,
-    ) -> Result<Option<R>, Unread> {
+    ) -> Result<Option<R>, Unreadable> {
         match self.backup_store.read(backup, entry).await {
-            RecordRead::Good(record) => return Ok(Some(record)),
+            RecordRead::Valid(record) => return Ok(Some(record)),
             // The controller announces a backup only after writing its plan, so a missing record is either not visible
             // yet or was deleted with the backup.
-            RecordRead::Absent => return Err(Unread(format!("{} was not found", entry.path()))),
-            RecordRead::Refused(why) => log_not_uploading(backup, &why.to_string()),
-            RecordRead::Unread(why) => return Err(Unread(why)),
+            RecordRead::Absent => {
+                return Err(Unreadable(format!("{} was not found", entry.path())));
+            }
+            RecordRead::Invalid(why) => log_not_uploading(backup, &why.to_string()),
+            RecordRead::Unreadable(why) => return Err(Unreadable(why)),
         }
         Ok(None)
     }
@@ -195,9 +197,9 @@ impl BackupWorker {
         plan: &BackupPlan,
         collection: &PlannedCollection,
         shard: ShardId,
-        own: &Holder,
-    ) -> Result<(), Unread> {
-        let entry = BackupEntry::Part(collection.index, shard, own.peer);
+        own: &SourceNode,
+    ) -> Result<(), Unreadable> {
+        let entry = BackupEntry::UploadResult(collection.index, shard, own.peer);
         let what = format!("shard {shard} of {}", collection.name);
         match self
             .backup_store
@@ -205,12 +207,12 @@ impl BackupWorker {
             .await
         {
             RecordRead::Absent => {}
-            RecordRead::Good(_) => return Ok(()),
-            RecordRead::Refused(why) => {
+            RecordRead::Valid(_) => return Ok(()),
+            RecordRead::Invalid(why) => {
                 log_not_uploading(plan.backup, &why.to_string());
                 return Ok(());
             }
-            RecordRead::Unread(why) => return Err(Unread(why)),
+            RecordRead::Unreadable(why) => return Err(Unreadable(why)),
         }
         let outcome = match self.file(plan, collection, shard, own.peer).await {
             Ok(taken) => {
@@ -221,17 +223,17 @@ impl BackupWorker {
                     "Backup {}: uploaded {what}",
                     plan.backup
                 );
-                PartOutcome::Taken(taken)
+                PartOutcome::Stored(taken)
             }
             // An earlier upload still occupies the I/O thread, because it has not finished or the store is hung. Retry
             // later.
             Err(UploadError::File(
-                error @ (FileError::Occupied { .. } | FileError::Stuck { .. }),
+                error @ (FileError::TooManyOpenFiles { .. } | FileError::EarlierFileHangs { .. }),
             )) => {
-                return Err(Unread(chain(&error)));
+                return Err(Unreadable(error_chain(&error)));
             }
             Err(error) => {
-                let why = chain(&error);
+                let why = error_chain(&error);
                 let backup = plan.backup;
                 tracing::warn!(
                     event = events::BACKUP_PART_FAILED,
@@ -252,7 +254,7 @@ impl BackupWorker {
         };
         // The controller waits for this record, so retry until it is written. The write is idempotent.
         while let Err(error) = self.backup_store.create(&record).await {
-            log_not_uploading(plan.backup, &chain(&error));
+            log_not_uploading(plan.backup, &error_chain(&error));
             tokio::time::sleep(RETRY_DELAY).await;
         }
         Ok(())
@@ -268,7 +270,7 @@ impl BackupWorker {
         let name = collection.name.0.as_str();
         let before = self.replica_status(name, shard).await?;
         let sampler = Sampler::new(self.client.clone(), name, shard);
-        let sampler = sampler.keyed(collection.description.as_ref());
+        let sampler = sampler.with_shard_key(collection.description.as_ref());
         let sampled = sampler.before(before.count.points).await;
         let started = now().ok_or(UploadError::Clock)?;
         // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
@@ -278,14 +280,14 @@ impl BackupWorker {
             .join("collections")
             .join(name)
             .join(shard.0.to_string());
-        let is_final = plan.origin == BackupOrigin::Stop;
+        let is_final = plan.origin == BackupOrigin::Final;
         let repository =
             (plan.format == REPOSITORY_FORMAT).then_some(LocalShard { folder, is_final });
         let file = self
             .backup_store
             .file(plan.backup, collection.index, shard, peer, repository);
         let mut file = file.await?;
-        let mut stream = match file.known() {
+        let mut stream = match file.unchanged_files() {
             Some(known) => {
                 self.client
                     .stream_shard_changes(name, shard.0, known)
@@ -328,8 +330,8 @@ impl BackupWorker {
             state_after: after.state,
             started,
             ended,
-            before: before.count,
-            after: after.count,
+            points_before: before.count,
+            points_after: after.count,
             samples,
         })
     }
@@ -350,7 +352,7 @@ impl BackupWorker {
             ReplicaState::Active => "Active".to_owned(),
             other => return Err(UploadError::NotActive(format!("{other:?}"))),
         };
-        let counted = match own.points_count <= EXACT_LIMIT {
+        let counted = match own.points_count <= EXACT_COUNT_LIMIT {
             true => self.client.count_local(collection, shard.0).await.ok(),
             false => None,
         };

@@ -22,7 +22,7 @@ use crate::qdrant::probe_commit;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::{Outcome, SharedStatus, Step, StepName};
+use crate::runtime::status::{Outcome, SharedState, Step, StepName};
 use crate::{events, log};
 
 /// The retry interval for deleting the collection of an interrupted run.
@@ -35,7 +35,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 pub(crate) struct Canary {
     client: Client,
     pause: Pause,
-    shared_status: watch::Sender<SharedStatus>,
+    shared_state: watch::Sender<SharedState>,
     leadership: Leadership,
     /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
@@ -50,8 +50,8 @@ impl LeaderJob for Canary {
         let mut due = self.due.lock().await;
         if !std::mem::replace(&mut self.started, true) {
             // Discard the outdated canary result from this task's previous term as leader.
-            self.shared_status.send_if_modified(|shared_status| {
-                shared_status.status.canary.last = None;
+            self.shared_state.send_if_modified(|shared_state| {
+                shared_state.status.canary.last = None;
                 false
             });
             *due = self.next(self.clean().await.is_ok());
@@ -92,13 +92,13 @@ impl Canary {
     pub(crate) fn new(
         client: Client,
         pause: Pause,
-        shared_status: watch::Sender<SharedStatus>,
+        shared_state: watch::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
         Self {
             client,
             pause,
-            shared_status,
+            shared_state,
             leadership,
             due: Arc::new(Mutex::new(Instant::now())),
             started: false,
@@ -107,7 +107,7 @@ impl Canary {
     }
 
     /// Runs the canary now. Once started, the run finishes and cleans up even if the caller stops waiting.
-    pub(crate) async fn now(&self) -> Result<Outcome> {
+    pub(crate) async fn run_now(&self) -> Result<Outcome> {
         let (answer, outcome) = oneshot::channel();
         let canary = self.clone();
         let mut due = Arc::clone(&self.due).lock_owned().await;
@@ -159,7 +159,7 @@ impl Canary {
     }
 
     async fn run_and_record(&self) -> Outcome {
-        let before = self.shared_status.borrow().status.canary.last.clone();
+        let before = self.shared_state.borrow().status.canary.last.clone();
         let failed = before.map_or(0, |outcome| outcome.failed_in_a_row);
         let outcome = run::run(&self.client, failed).await;
         if !outcome.succeeded() {
@@ -171,9 +171,9 @@ impl Canary {
                 "Canary passed on all nodes again"
             );
         }
-        self.shared_status.send_if_modified(|shared_status| {
-            shared_status.status.canary.last = Some(outcome.clone());
-            shared_status.status.canary.rests = None;
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.status.canary.last = Some(outcome.clone());
+            shared_state.status.canary.skip_reason = None;
             false
         });
         outcome
@@ -181,8 +181,8 @@ impl Canary {
 
     /// Publishes why the canary is skipped, and returns that as an error.
     fn skipped(&self, why: String) -> anyhow::Error {
-        self.shared_status.send_if_modified(|shared_status| {
-            shared_status.status.canary.rests = Some(why.clone());
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.status.canary.skip_reason = Some(why.clone());
             false
         });
         anyhow!(why)
@@ -190,35 +190,37 @@ impl Canary {
 
     /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
     async fn check_preconditions(&self) -> Result<(), CanaryPause> {
-        let (ending, is_loading) = {
-            let SharedStatus {
+        let (is_stopping, is_loading) = {
+            let SharedState {
                 status, signals, ..
-            } = &*self.shared_status.borrow();
-            let ending = status.details.ending || status.shut.is_some();
-            (ending, !signals.restore.loading.is_empty())
+            } = &*self.shared_state.borrow();
+            let is_stopping = status.details.is_stopping || status.closed_at.is_some();
+            (is_stopping, !signals.restore.loading.is_empty())
         };
         let mut input = match &*self.leadership.borrow() {
             None => CanaryInput::default(),
             Some(context) => CanaryInput {
-                leads: true,
+                is_leader: true,
                 restoring: context.restoring || is_loading,
-                ending,
-                silent: Some(unavailable_nodes(context)),
+                is_stopping,
+                unreachable_nodes: Some(unavailable_nodes(context)),
                 // Optimistic placeholders. The real values are fetched below, if the other checks pass.
-                commits: Some(true),
+                can_commit: Some(true),
                 paused: false,
                 free_collections: None,
             },
         };
         may_begin(&input)?;
-        input.paused = pause::may_hold(&self.client).await;
+        input.paused = pause::may_be_paused(&self.client).await;
         // If Qdrant's limit on collections cannot be read, run the canary anyway and let it report any failure.
         match self.client.free_collections().await {
             Ok(free) => input.free_collections = free,
-            Err(error) => tracing::debug!("Collection limit unavailable: {}", log::chain(&error)),
+            Err(error) => {
+                tracing::debug!("Collection limit unavailable: {}", log::error_chain(&error))
+            }
         }
         may_begin(&input)?;
-        input.commits = probe_commit(&self.client).await.ok().map(|()| true);
+        input.can_commit = probe_commit(&self.client).await.ok().map(|()| true);
         may_begin(&input)
     }
 }
@@ -227,7 +229,7 @@ impl Canary {
 fn unavailable_nodes(context: &LeaderContext) -> usize {
     let peers = context.peers.values();
     peers
-        .filter(|peer| peer.liveness != Liveness::Alive || peer.details.ending)
+        .filter(|peer| peer.liveness != Liveness::Alive || peer.details.is_stopping)
         .count()
 }
 

@@ -70,17 +70,17 @@ async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
             None => Err(anyhow!("Qdrant lists no peers")),
         };
         steps.push(step(StepName::Write, began, written.err()));
-        for (what, ask) in [(StepName::Read, false), (StepName::Search, true)] {
+        for (what, request) in [(StepName::Read, false), (StepName::Search, true)] {
             let began = Instant::now();
-            let asked = nodes.iter().map(|(peer, node)| async move {
-                let answer = match (node, ask) {
+            let requested = nodes.iter().map(|(peer, node)| async move {
+                let answer = match (node, request) {
                     (Err(why), _) => Err(anyhow!("{why:#}")),
                     (Ok(node), false) => read(node, name).await,
                     (Ok(node), true) => search(node, name).await,
                 };
                 answer.err().map(|why| why.context(format!("node {peer}")))
             });
-            let problems = join_all(asked).await.into_iter().flatten();
+            let problems = join_all(requested).await.into_iter().flatten();
             steps.push(step(what, began, problems));
         }
     }

@@ -11,13 +11,13 @@ use planner::records::backup::ids::BackupId;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::control_port::{CATALOG, ControlPort, EMPTY, parse, with_owner};
+use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, parse, with_owner};
 use super::output::{errln, out, outln, print_json};
 use super::{backup_table, user};
 use crate::api::change_log::{Change, ChangeLog};
 use crate::backup::BackupStore;
 use crate::backup::inventory::{Catalog, Inventory, ListedBackup};
-use crate::backup::pin::{Wish, pinned, unpinned};
+use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
 use crate::config::Config;
 use crate::log::printable::one_line;
 use crate::store::records::StoreRecords;
@@ -55,7 +55,7 @@ fn print(backups: Vec<ListedBackup>, json: bool) {
 async fn catalog(port: &ControlPort) -> Result<Catalog> {
     let ControlPort::Local(config) = port else {
         return parse(
-            port.request(Method::GET, "/v1/catalog", EMPTY, CATALOG)
+            port.request(Method::GET, "/v1/catalog", NO_BODY, CATALOG_TIMEOUT)
                 .await?,
         );
     };
@@ -70,10 +70,10 @@ struct Done {
 }
 
 /// Pins a backup, and returns the confirmation.
-pub(super) async fn pin(port: &ControlPort, request: &Wish) -> Result<String> {
+pub(super) async fn pin(port: &ControlPort, request: &NewPin) -> Result<String> {
     if let ControlPort::Local(config) = port {
         let (store, ours) = open(config).await?;
-        let done = pinned(&store, &ours, request).await?;
+        let done = pin_backup(&store, &ours, request).await?;
         let what = format!("pinned backup {}: {}", request.backup, request.reason);
         record_change(config, &request.owner, &what).await;
         return Ok(done);
@@ -81,7 +81,7 @@ pub(super) async fn pin(port: &ControlPort, request: &Wish) -> Result<String> {
     let path = format!("/v1/catalog/{}/pin", request.backup);
     let body = json!({"owner": request.owner, "reason": request.reason});
     let answer = port
-        .request(Method::POST, &path, Some(&body), CATALOG)
+        .request(Method::POST, &path, Some(&body), CATALOG_TIMEOUT)
         .await?;
     Ok(parse::<Done>(answer)?.done)
 }
@@ -90,12 +90,14 @@ pub(super) async fn pin(port: &ControlPort, request: &Wish) -> Result<String> {
 pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String> {
     if let ControlPort::Local(config) = port {
         let (store, ours) = open(config).await?;
-        let done = unpinned(&store, &ours, backup).await?;
+        let done = unpin_backup(&store, &ours, backup).await?;
         record_change(config, &user(), &format!("unpinned backup {backup}")).await;
         return Ok(done);
     }
     let path = with_owner(&format!("/v1/catalog/{backup}/pin"));
-    let answer = port.request(Method::DELETE, &path, EMPTY, CATALOG).await?;
+    let answer = port
+        .request(Method::DELETE, &path, NO_BODY, CATALOG_TIMEOUT)
+        .await?;
     Ok(parse::<Done>(answer)?.done)
 }
 

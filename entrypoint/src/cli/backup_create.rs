@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use axum::http::{Method, StatusCode};
 
-use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
+use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, has_status, parse};
 use super::output::{outln, print_json};
 use super::progress::Progress;
 use crate::backup::inventory::{RequestProgress, RequestState};
-use crate::backup::request::{Record, RequestedBackup, what};
+use crate::backup::request::{Record, RequestedBackup, describe_scope};
 
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
@@ -26,14 +26,19 @@ pub(super) async fn run(
 ) -> Result<()> {
     // The task that handles the request also reads the cluster metadata twice, so allow more than one commit timeout.
     let answer = port
-        .request(Method::POST, "/v1/backups", Some(request), COMMIT * 2)
+        .request(
+            Method::POST,
+            "/v1/backups",
+            Some(request),
+            COMMIT_TIMEOUT * 2,
+        )
         .await?;
     let record: Record = parse(answer)?;
     if !json {
         let Record { by, at, token, .. } = &record;
         outln!(
             "Requested {} (by {by} at {at}, request {token})",
-            what(&record.scope)
+            describe_scope(&record.scope)
         );
     }
     let made = match wait {
@@ -58,7 +63,9 @@ async fn wait_for_backup(
     let (end, progress) = (Instant::now() + WAIT_TIMEOUT, Progress::new());
     let (mut was_dropped, mut last_served) = (false, Instant::now());
     loop {
-        let answer = port.request(Method::GET, &path, EMPTY, COMMIT).await;
+        let answer = port
+            .request(Method::GET, &path, NO_BODY, COMMIT_TIMEOUT)
+            .await;
         let answer = answer.and_then(parse::<RequestProgress>);
         if answer.is_ok() {
             last_served = Instant::now();

@@ -11,7 +11,7 @@ use axum::http::Method;
 use planner::records::backup::ids::BackupId;
 use serde_json::json;
 
-use super::control_port::{CATALOG, ControlPort, LONGEST_BODY, with_owner};
+use super::control_port::{CATALOG_TIMEOUT, ControlPort, LONGEST_BODY, with_owner};
 use super::output::{outln, print_json};
 use super::progress::Progress;
 use super::{EX_UNAVAILABLE, FAILURE};
@@ -69,7 +69,7 @@ pub(super) async fn run(
 async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report)) -> Result<()> {
     let (path, body) = (with_owner("/v1/verifications"), json!({"backup": only}));
     let answer = port
-        .stream(Method::POST, &path, Some(&body), CATALOG)
+        .stream(Method::POST, &path, Some(&body), CATALOG_TIMEOUT)
         .await?;
     let (mut answer, mut buffer) = (answer.without_end(), Vec::new());
     loop {
@@ -102,15 +102,15 @@ fn print_verified(one: &Verified) {
     for name in &one.incomplete {
         outln!("{backup}  collection {name} is incomplete");
     }
-    for why in &found.wrong {
+    for why in &found.corrupt {
         outln!("{backup}  FAILED: {why}");
     }
-    for why in &found.unread {
+    for why in &found.unreadable {
         outln!("{backup}  unreadable: {why}");
     }
     outln!(
         "{backup}  {} files verified, {} bytes",
-        found.good,
+        found.intact,
         found.bytes
     );
 }

@@ -15,17 +15,17 @@ use super::remote::Remote;
 use crate::config::Config;
 
 /// The timeout for routes that are served from memory. An ECS health check timeout can be as short as two seconds.
-pub(super) const QUICK: Duration = Duration::from_millis(1500);
+pub(super) const QUICK_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The timeout for writes through consensus, which may have to wait for an election.
-pub(super) const COMMIT: Duration = Duration::from_secs(15);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for routes that read the records of every backup. The store may be slow.
-pub(super) const CATALOG: Duration = Duration::from_secs(120);
+pub(super) const CATALOG_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a request waits in total for a rate limit. The limits are per minute.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(60);
 pub(super) const LONGEST_BODY: usize = 64 << 20;
 
 /// The `body` argument for a request without a body.
-pub(super) const EMPTY: Option<&()> = None;
+pub(super) const NO_BODY: Option<&()> = None;
 
 pub(super) enum ControlPort {
     Local(Box<Config>),
@@ -127,13 +127,15 @@ impl ControlPort {
 
     /// Returns only the status of the response.
     pub(super) async fn probe(&self, path: &str) -> Result<StatusCode> {
-        let answer = self.open(Method::GET, path, EMPTY, QUICK).await?;
+        let answer = self.open(Method::GET, path, NO_BODY, QUICK_TIMEOUT).await?;
         Ok(StatusCode::from_u16(answer.code())?)
     }
 
     /// Returns a JSON response both as raw text and parsed.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
-        let text = self.request(Method::GET, path, EMPTY, QUICK).await;
+        let text = self
+            .request(Method::GET, path, NO_BODY, QUICK_TIMEOUT)
+            .await;
         let text = text.map_err(|error| match error.downcast_ref::<ErrorResponse>() {
             Some(ErrorResponse { code, text }) => anyhow!("{path} returned {code}: {text}"),
             None => error,

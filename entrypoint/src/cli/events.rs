@@ -6,7 +6,7 @@ use anyhow::Result;
 use axum::http::{Method, StatusCode};
 use jiff::SignedDuration;
 
-use super::control_port::{ControlPort, EMPTY, has_status, parse};
+use super::control_port::{ControlPort, NO_BODY, has_status, parse};
 use super::output::{errln, out, outln};
 use super::table;
 use crate::api::change_log::Change;
@@ -21,7 +21,7 @@ const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(2);
 pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
     let (mut text, mut lines): (_, Vec<Line>) = port.get("/v1/events").await?;
     let changes = port
-        .request(Method::GET, "/v1/changes", EMPTY, CHANGES_TIMEOUT)
+        .request(Method::GET, "/v1/changes", NO_BODY, CHANGES_TIMEOUT)
         .await;
     match changes.and_then(parse::<Vec<Change>>) {
         Ok(changes) => {

@@ -27,10 +27,10 @@ use clap::{CommandFactory, Parser};
 use planner::names::CollectionName;
 
 use self::args::{BackupCommand, Cli, Command};
-use self::control_port::{COMMIT, ControlPort, EMPTY, with_owner};
+use self::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, with_owner};
 use self::output::{errln, out, outln, print_json};
 use self::remote::Remote;
-use crate::backup::pin::Wish;
+use crate::backup::pin::NewPin;
 use crate::backup::request::RequestedBackup;
 use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_markdown};
 use crate::qdrant::process::passthrough;
@@ -175,14 +175,19 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
                 seconds: duration.as_secs(),
             };
             let done = port()?
-                .request(Method::POST, "/v1/pause", Some(&request), COMMIT)
+                .request(Method::POST, "/v1/pause", Some(&request), COMMIT_TIMEOUT)
                 .await?;
             print_done(&done, json);
         }
         Command::Resume => {
             let port = port()?;
             let done = port
-                .request(Method::DELETE, &with_owner("/v1/pause"), EMPTY, COMMIT)
+                .request(
+                    Method::DELETE,
+                    &with_owner("/v1/pause"),
+                    NO_BODY,
+                    COMMIT_TIMEOUT,
+                )
                 .await?;
             print_done(&done, json);
         }
@@ -229,12 +234,12 @@ async fn dispatch_backup(
             reason,
             owner,
         } => {
-            let wish = Wish {
+            let decision = NewPin {
                 backup,
                 owner: owner.unwrap_or_else(user),
                 reason,
             };
-            print_done(&backup::pin(port, &wish).await?, json);
+            print_done(&backup::pin(port, &decision).await?, json);
         }
         BackupCommand::Unpin { backup } => print_done(&backup::unpin(port, backup).await?, json),
     }

@@ -1,6 +1,6 @@
 //! Renders the response of `/v1/plan` as sentences.
 
-use planner::records::{DrainOrder, Grant};
+use planner::records::{Admission, DrainOrder};
 use serde::Deserialize;
 
 /// The body of `/v1/plan`. A task that has no plan sends only `steward` and `why`.
@@ -18,7 +18,8 @@ pub(super) struct Plan {
     shards: Shards,
     orders: Orders,
     outside: Vec<OutsideTask>,
-    wanted_revision: Option<String>,
+    #[serde(rename = "wanted_revision")]
+    desired_revision: Option<String>,
     divergence: Option<Divergence>,
 }
 
@@ -37,16 +38,18 @@ struct Peers {
 struct Shards {
     all: usize,
     whole: usize,
-    with_one_living_copy: usize,
+    #[serde(rename = "with_one_living_copy")]
+    with_one_living_replica: usize,
     crowded_in_a_zone: usize,
-    without_a_living_copy: Vec<String>,
+    #[serde(rename = "without_a_living_copy")]
+    without_a_living_replica: Vec<String>,
     lost: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Orders {
-    grant: Option<Grant>,
+    grant: Option<Admission>,
     leaving: Option<DrainOrder>,
 }
 
@@ -112,24 +115,24 @@ impl Plan {
                 shards.whole,
                 shards.all,
                 nonzero(&[
-                    (shards.with_one_living_copy, "with only one live replica"),
+                    (shards.with_one_living_replica, "with only one live replica"),
                     (shards.crowded_in_a_zone, "unevenly spread over zones"),
                 ])
             ),
         ];
-        for shard in &shards.without_a_living_copy {
+        for shard in &shards.without_a_living_replica {
             lines.push(match shards.lost.contains(shard) {
                 true => format!("Shard {shard} is lost; restore its collection from a backup."),
                 false => format!("Shard {shard} has no live replica."),
             });
         }
-        if let Some(revision) = &self.wanted_revision {
+        if let Some(revision) = &self.desired_revision {
             lines.push(format!("The desired task definition is {revision}."));
         }
         for OutsideTask { task, state } in &self.outside {
             lines.push(format!("Task {task} is not a member (state: {state})."));
         }
-        if let Some(Grant { kind, task }) = &self.orders.grant {
+        if let Some(Admission { kind, task }) = &self.orders.grant {
             lines.push(format!("Task {task} has permission to {kind}."));
         }
         if let Some(order) = &self.orders.leaving {

@@ -5,7 +5,7 @@ use axum::http::Method;
 use planner::alarms::Severity;
 use serde::de::DeserializeOwned;
 
-use super::control_port::{COMMIT, ControlPort, EMPTY, with_owner};
+use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, with_owner};
 use super::output::{out, outln, print_coloured};
 use super::plan::{self, Plan};
 use super::table;
@@ -80,9 +80,9 @@ fn print_status(status: &Status, width: u16) {
         ),
     ];
     for (name, activity) in [
-        ("backups", &status.backups.waits),
+        ("backups", &status.backups.wait_reason),
         ("restore", &status.restore.activity),
-        ("verification", &status.verification.waits),
+        ("verification", &status.verification.wait_reason),
     ] {
         if !activity.is_empty() {
             rows.push((name, activity.clone()));
@@ -92,7 +92,7 @@ fn print_status(status: &Status, width: u16) {
         .into_iter()
         .map(|(name, value)| [name.to_owned(), value]);
     out!("{}", table::rows(&[], rows, width));
-    for alarm in &status.raised {
+    for alarm in &status.active_alarms {
         let entry = alarm.name.entry();
         out!("\n");
         match entry.severity {
@@ -149,7 +149,12 @@ pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
 /// `entrypoint canary`: runs the canary on the leader now. The exit code is 0 if it passed on every node.
 pub(super) async fn canary(port: &ControlPort, json: bool) -> Result<u8> {
     let text = port
-        .request(Method::POST, &with_owner("/v1/canary"), EMPTY, COMMIT * 5)
+        .request(
+            Method::POST,
+            &with_owner("/v1/canary"),
+            NO_BODY,
+            COMMIT_TIMEOUT * 5,
+        )
         .await?;
     let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {

@@ -43,9 +43,10 @@ impl Remote {
             "--url must not have a path or a query: give https://HOST or https://HOST:PORT"
         );
         let wire = match std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {
-            Some(path) if url.scheme() == "https" => {
-                Wire::new(Connections::single(), Some(&trust::only(path.as_ref())?))?
-            }
+            Some(path) if url.scheme() == "https" => Wire::new(
+                Connections::single(),
+                Some(&trust::trusting_only(path.as_ref())?),
+            )?,
             _ => Wire::public(Connections::single())?,
         };
         Ok(Self {
@@ -73,7 +74,7 @@ impl Remote {
             let retry = match answer.code() {
                 503 if answer.header("retry-after").is_some() => true,
                 502..=504 => method == Method::GET,
-                _ => lacks_route(&answer),
+                _ => missing_route(&answer),
             };
             if !retry {
                 return Ok(answer);
@@ -152,7 +153,7 @@ impl Remote {
 }
 
 /// Whether the task has no such route. A route's own 404 has a message.
-fn lacks_route(answer: &Answer) -> bool {
+fn missing_route(answer: &Answer) -> bool {
     answer.code() == 404 && answer.header("content-type").is_none()
 }
 

@@ -10,7 +10,9 @@ use planner::records::{RaftEntryId, Remedy};
 use serde::Deserialize;
 
 use super::args::RescueCommand;
-use super::control_port::{CATALOG, COMMIT, ControlPort, EMPTY, parse, with_owner};
+use super::control_port::{
+    CATALOG_TIMEOUT, COMMIT_TIMEOUT, ControlPort, NO_BODY, parse, with_owner,
+};
 use super::output::{out, outln};
 use super::table;
 use crate::api::control_port::{RescueOutcome, RescueRequest};
@@ -45,7 +47,12 @@ async fn disks(port: &ControlPort) -> Result<Vec<TaskDisk>> {
     struct Overview {
         disks: Option<Vec<TaskDisk>>,
     }
-    let text = port.request(Method::GET, "/v1/overview?own=true", EMPTY, COMMIT);
+    let text = port.request(
+        Method::GET,
+        "/v1/overview?own=true",
+        NO_BODY,
+        COMMIT_TIMEOUT,
+    );
     let Overview { disks } = parse(text.await?)?;
     disks.context("the task that answered runs an image without this command")
 }
@@ -87,7 +94,7 @@ fn list(disks: &[TaskDisk], json: bool) -> Result<()> {
 
 async fn order(port: &ControlPort, request: &RescueRequest, json: bool) -> Result<()> {
     let path = with_owner(ROUTE);
-    let text = port.request(Method::POST, &path, Some(request), CATALOG);
+    let text = port.request(Method::POST, &path, Some(request), CATALOG_TIMEOUT);
     let outcomes: Vec<RescueOutcome> = parse(text.await?)?;
     if json {
         outln!("{}", serde_json::to_string(&outcomes)?);
@@ -121,11 +128,11 @@ async fn download(port: &ControlPort, task: &str) -> Result<()> {
     let task: String = url::form_urlencoded::byte_serialize(task.as_bytes()).collect();
     let path = with_owner(&format!("{ROUTE}/{task}"));
     let mut answer = port
-        .stream(Method::GET, &path, EMPTY, CATALOG)
+        .stream(Method::GET, &path, NO_BODY, CATALOG_TIMEOUT)
         .await?
         .without_end();
     let copied = async {
-        while let Some(chunk) = tokio::time::timeout(CATALOG, answer.piece()).await?? {
+        while let Some(chunk) = tokio::time::timeout(CATALOG_TIMEOUT, answer.piece()).await?? {
             output.write_all(&chunk)?;
         }
         anyhow::Ok(output.flush()?)

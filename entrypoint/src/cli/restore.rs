@@ -2,15 +2,17 @@
 
 use anyhow::Result;
 use axum::http::Method;
-use planner::backup::restore::decision::{DecidedRestore, RestoreDecision};
+use planner::backup::restore::decision::{RestoreChoice, RestoreDecision};
 use planner::names::CollectionName;
 use planner::records::{NameChange, RestoreJob, RestoreJobState};
 
 use super::args::{BackupOrLatest, Restore};
-use super::control_port::{CATALOG, COMMIT, ControlPort, parse};
+use super::control_port::{CATALOG_TIMEOUT, COMMIT_TIMEOUT, ControlPort, parse};
 use super::output::{outln, print_json};
 use super::{print_done, restore_wait, user};
-use crate::restore::request::{Answer, Ask, CallOff, DeletedCollection, Taken};
+use crate::restore::request::{
+    AcceptedRequest, CancelRestore, DeletedCollection, RestoreRequest, RestoreResponse,
+};
 
 pub(super) const ROUTE: &str = "/v1/restores";
 
@@ -18,9 +20,9 @@ pub(super) const ROUTE: &str = "/v1/restores";
 pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result<()> {
     let owner = args.owner.unwrap_or_else(user);
     if args.cancel {
-        return cancel(port, &CallOff { owner }, json).await;
+        return cancel(port, &CancelRestore { owner }, json).await;
     }
-    let ask = Ask {
+    let request = RestoreRequest {
         owner,
         backup: match args.backup {
             BackupOrLatest::Named(backup) => Some(backup),
@@ -29,20 +31,22 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         from: args.from,
         collection: args.collection.map(CollectionName),
         new_name: args.new_name.map(CollectionName),
-        switch: args.switch,
+        switch_alias: args.switch,
         replace: args.replace,
         accept_loss: args.accept_loss,
         newer_qdrant: args.newer_qdrant,
         dry_run: args.dry_run,
     };
     let answer = port
-        .request(Method::POST, ROUTE, Some(&ask), CATALOG)
+        .request(Method::POST, ROUTE, Some(&request), CATALOG_TIMEOUT)
         .await?;
-    let answer: Answer = parse(answer)?;
-    match &answer.taken {
+    let answer: RestoreResponse = parse(answer)?;
+    match &answer.accepted {
         _ if json => {}
-        Taken::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
-        Taken::Wish(decision) => outln!("{}", describe_decision(decision, ask.dry_run)),
+        AcceptedRequest::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
+        AcceptedRequest::Decision(decision) => {
+            outln!("{}", describe_decision(decision, request.dry_run))
+        }
     }
     if !json {
         answer
@@ -50,9 +54,9 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
             .iter()
             .for_each(|deleted| outln!("{}", describe_deletion(deleted)));
     }
-    let done = match (ask.dry_run, args.wait) {
+    let done = match (request.dry_run, args.wait) {
         (true, _) => Some("Dry run: nothing was changed".to_owned()),
-        (false, true) => Some(restore_wait::wait(port, &answer.taken).await?),
+        (false, true) => Some(restore_wait::wait(port, &answer.accepted).await?),
         (false, false) => None,
     };
     if json {
@@ -63,9 +67,9 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
     Ok(())
 }
 
-async fn cancel(port: &ControlPort, by: &CallOff, json: bool) -> Result<()> {
+async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()> {
     let job: RestoreJob = parse(
-        port.request(Method::DELETE, ROUTE, Some(by), COMMIT * 2)
+        port.request(Method::DELETE, ROUTE, Some(by), COMMIT_TIMEOUT * 2)
             .await?,
     )?;
     let line = match job.state {
@@ -83,7 +87,11 @@ async fn cancel(port: &ControlPort, by: &CallOff, json: bool) -> Result<()> {
 }
 
 fn describe_decision(decision: &RestoreDecision, dry_run: bool) -> String {
-    let lost: Vec<_> = decision.lost.iter().map(ToString::to_string).collect();
+    let lost: Vec<_> = decision
+        .lost_collections
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     let lost = match lost.is_empty() {
         true => String::new(),
         false => format!(
@@ -91,20 +99,20 @@ fn describe_decision(decision: &RestoreDecision, dry_run: bool) -> String {
             lost.join(", ")
         ),
     };
-    match decision.what {
-        DecidedRestore::Use(backup) if dry_run => {
+    match decision.choice {
+        RestoreChoice::UseBackup(backup) if dry_run => {
             let time = backup.time();
             format!(
                 "Would restore all collections from backup {backup}{lost}; writes after {time} would be lost"
             )
         }
-        DecidedRestore::AcceptLoss if dry_run => {
+        RestoreChoice::AcceptLoss if dry_run => {
             format!("Would accept the loss and serve the remaining collections{lost}")
         }
-        DecidedRestore::Use(backup) => {
+        RestoreChoice::UseBackup(backup) => {
             format!("Restoring all collections from backup {backup}{lost}")
         }
-        DecidedRestore::AcceptLoss => {
+        RestoreChoice::AcceptLoss => {
             format!("Loss accepted: the cluster serves the remaining collections{lost}")
         }
     }
@@ -118,14 +126,14 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
         job.in_store(),
         job.by
     )];
-    for (name, piece) in &job.pieces {
-        let (from, present) = (&piece.from, piece.subject());
-        let then = match &piece.then {
+    for (name, piece) in &job.collections {
+        let (from, present) = (&piece.from, piece.existing_name());
+        let then = match &piece.name_change {
             NameChange::Nothing => String::new(),
-            NameChange::Name => {
+            NameChange::TakeFreeName => {
                 format!("; then {present} becomes an alias of the restored collection")
             }
-            NameChange::Switch => {
+            NameChange::SwitchAlias => {
                 format!("; then the aliases of {present} are switched to the restored collection")
             }
             NameChange::Replace { .. } => {
@@ -160,8 +168,8 @@ mod tests {
             generation: manifest.source.generation,
             by: "operator".to_owned(),
             at: manifest.started,
-            what: DecidedRestore::AcceptLoss,
-            lost: [CollectionName("notes".to_owned())].into(),
+            choice: RestoreChoice::AcceptLoss,
+            lost_collections: [CollectionName("notes".to_owned())].into(),
         };
         assert_eq!(
             describe_decision(&decision, true),

@@ -11,10 +11,10 @@ use planner::records::{
     CollectionProgress, JobCollectionState, RestoreJob, RestoreJobState, RestoreProgress,
 };
 
-use super::control_port::{COMMIT, ControlPort, EMPTY, has_status, parse};
+use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, has_status, parse};
 use super::progress::Progress;
 use super::restore::ROUTE;
-use crate::restore::request::{RestoreReport, Taken};
+use crate::restore::request::{AcceptedRequest, RestoreReport};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the leader's answers must lack the restore's record before that is accepted.
@@ -28,11 +28,13 @@ const DECISION_DELAY: Duration = Duration::from_secs(5);
 type Status = (String, Option<Result<()>>);
 
 /// Waits for as long as the restore takes, and returns its last status line.
-pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
+pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<String> {
     let (progress, began) = (Progress::new(), Instant::now());
     let (mut misses, mut confirmations) = (0, 0);
     loop {
-        let answer = port.request(Method::GET, ROUTE, EMPTY, COMMIT).await;
+        let answer = port
+            .request(Method::GET, ROUTE, NO_BODY, COMMIT_TIMEOUT)
+            .await;
         match answer.and_then(parse::<RestoreReport>) {
             Ok(report) => {
                 let (is_own_record, mut status) = status_of(&report, taken);
@@ -71,10 +73,16 @@ pub(super) async fn wait(port: &ControlPort, taken: &Taken) -> Result<String> {
 }
 
 /// Returns whether the report has this restore's record, and the status according to the report.
-fn status_of(report: &RestoreReport, taken: &Taken) -> (bool, Status) {
-    match (taken, &report.records.job, &report.records.everything) {
-        (Taken::Job(ours), Some(job), _) if job.token == ours.token => (true, job_status(job)),
-        (Taken::Wish(decision), _, Some(record)) => (
+fn status_of(report: &RestoreReport, taken: &AcceptedRequest) -> (bool, Status) {
+    match (
+        taken,
+        &report.records.job,
+        &report.records.disaster_recovery,
+    ) {
+        (AcceptedRequest::Job(ours), Some(job), _) if job.token == ours.token => {
+            (true, job_status(job))
+        }
+        (AcceptedRequest::Decision(decision), _, Some(record)) => (
             record.generation == decision.generation,
             recovery_status(record),
         ),
@@ -89,13 +97,16 @@ fn missing() -> Status {
 
 fn job_status(job: &RestoreJob) -> Status {
     let done = job
-        .pieces
+        .collections
         .values()
-        .filter(|piece| matches!(piece.at, JobCollectionState::Done { .. }))
+        .filter(|piece| matches!(piece.state, JobCollectionState::Done { .. }))
         .count();
-    let line = format!("{done} of {} collections are restored", job.pieces.len());
+    let line = format!(
+        "{done} of {} collections are restored",
+        job.collections.len()
+    );
     match &job.state {
-        RestoreJobState::Running | RestoreJobState::Naming => (line, None),
+        RestoreJobState::Running | RestoreJobState::AssigningAliases => (line, None),
         RestoreJobState::Undoing(why) => (format!("Rolling back the restore: {why}"), None),
         RestoreJobState::Finished => (line, Some(Ok(()))),
         RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),

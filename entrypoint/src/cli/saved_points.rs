@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use axum::http::Method;
 
 use super::args::SavedPointsCommand;
-use super::control_port::{CATALOG, ControlPort, EMPTY, parse, with_owner};
+use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, parse, with_owner};
 use super::output::{errln, out, outln};
 use super::table;
 use crate::repair::saved_points::{Entry, Outcome, Reason, Request};
@@ -31,7 +31,9 @@ pub(super) async fn run(port: &ControlPort, command: SavedPointsCommand, json: b
 }
 
 async fn list(port: &ControlPort, json: bool) -> Result<()> {
-    let text = port.request(Method::GET, ROUTE, EMPTY, CATALOG).await?;
+    let text = port
+        .request(Method::GET, ROUTE, NO_BODY, CATALOG_TIMEOUT)
+        .await?;
     if json {
         outln!("{text}");
         return Ok(());
@@ -72,7 +74,7 @@ async fn list(port: &ControlPort, json: bool) -> Result<()> {
 async fn restore(port: &ControlPort, mut request: Request, json: bool) -> Result<()> {
     let (path, mut total) = (with_owner(ROUTE), Outcome::default());
     loop {
-        let response = port.request(Method::POST, &path, Some(&request), CATALOG);
+        let response = port.request(Method::POST, &path, Some(&request), CATALOG_TIMEOUT);
         let outcome = response.await.and_then(parse);
         total.add(match request.offset {
             0 => outcome?,

@@ -12,14 +12,14 @@ use anyhow::{Result, anyhow, bail};
 const NETWORK: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "lustre"];
 
 /// Derives the backup defaults. Must run after all variables have been read.
-pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
+pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: &str) {
     let shared = match &config.store {
         StoreUrl::Bucket { .. } => true,
         StoreUrl::Directory(path) => config.cluster_size > 1 || is_on_network(path, mounts),
     };
-    if shared && !reader.holds(vars::BACKUP_INTERVAL.name) && !reader.holds(SETS) {
+    if shared && !reader.is_set(vars::BACKUP_INTERVAL.name) && !reader.is_set(SETS) {
         config.backups = BackupInterval::Every(Default::default());
-        reader.settle(vars::BACKUP_INTERVAL.name, &config.backups);
+        reader.set_effective(vars::BACKUP_INTERVAL.name, &config.backups);
     }
     for (password, file, variable, file_variable) in [
         (
@@ -60,12 +60,12 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
     }
     // A task definition that sets the old name `ENTRYPOINT_SETS` probably dates from the first release. Default to the
     // archive format, so that the backups stay readable after a rollback to that release.
-    if reader.holds(SETS)
-        && !reader.holds(vars::BACKUP_FORMAT.name)
+    if reader.is_set(SETS)
+        && !reader.is_set(vars::BACKUP_FORMAT.name)
         && config.backup_password.is_none()
     {
         config.backup_format = BackupFormat::Archives;
-        reader.settle(vars::BACKUP_FORMAT.name, &config.backup_format);
+        reader.set_effective(vars::BACKUP_FORMAT.name, &config.backup_format);
     }
     if config.backup_password.is_some() && !config.uses_repository() {
         let line = "ENTRYPOINT_BACKUP_FORMAT=archives: new backups are not encrypted, though a password is set";

@@ -1,6 +1,6 @@
 //! The types and constructors used to declare a variable.
 
-use super::parse::Value;
+use super::parse::VariableType;
 use super::types::Secret;
 
 /// The prefix of the entrypoint's variables.
@@ -13,13 +13,13 @@ pub(super) const QDRANT_PREFIX: &str = "QDRANT__";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
     /// Needed by most deployments.
-    First,
+    Essential,
     /// Optional settings that operators commonly tune.
-    Usual,
+    Common,
     /// Needed only outside ECS, which otherwise supplies or fixes these values.
-    Elsewhere,
+    OutsideEcs,
     /// Needed only by tests and unusual networks. The documentation lists them without a description.
-    Seldom,
+    Advanced,
     /// The standard ECS and AWS SDK variables.
     Ecs,
     Qdrant,
@@ -52,7 +52,7 @@ pub(super) trait Declared: Sync {
     fn derived(&self) -> Option<&'static str>;
 }
 
-impl<T: Value + 'static> Declared for Var<T> {
+impl<T: VariableType + 'static> Declared for Var<T> {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -95,12 +95,12 @@ pub(super) const fn derived<T>(
     how: &'static str,
     doc: &'static str,
 ) -> Var<Option<T>> {
-    settled(name, group, || None, how, doc)
+    with_dependent_default(name, group, || None, how, doc)
 }
 
 /// Declares a variable whose default depends on other variables. `initial` is a placeholder until `Config::from_env`
 /// computes that default.
-pub(super) const fn settled<T>(
+pub(super) const fn with_dependent_default<T>(
     name: &'static str,
     group: Group,
     initial: fn() -> T,

@@ -2,7 +2,7 @@
 
 use super::{
     declaration::{Declared, Group},
-    qdrant::{SETTINGS, Value, When},
+    qdrant::{DefaultCondition, DefaultValue, SETTINGS},
     vars::ALL,
 };
 
@@ -118,14 +118,14 @@ Limits:
 pub fn render_markdown() -> String {
     [
         HEAD,
-        &table(Group::First),
+        &table(Group::Essential),
         API_KEY,
         "\n## Optional settings\n\n",
-        &table(Group::Usual),
+        &table(Group::Common),
         ELSEWHERE,
-        &table(Group::Elsewhere),
+        &table(Group::OutsideEcs),
         SELDOM,
-        &list(Group::Seldom),
+        &list(Group::Advanced),
         AWS,
         &list(Group::Ecs),
         QDRANT,
@@ -160,14 +160,14 @@ fn list(group: Group) -> String {
 fn settings() -> String {
     let rows = SETTINGS.iter().map(|setting| {
         let when = match setting.when {
-            When::Always => String::new(),
-            When::WithApiKey => ", if an API key is set".to_owned(),
-            When::Without(other) => format!(". Not applied if `{other}` is set"),
+            DefaultCondition::Always => String::new(),
+            DefaultCondition::WithApiKey => ", if an API key is set".to_owned(),
+            DefaultCondition::Without(other) => format!(". Not applied if `{other}` is set"),
         };
         let value = match setting.value {
-            Value::Text(text) => format!("`{text}`"),
-            Value::Number(how, _) => how.to_owned(),
-            Value::InStorage(below) => format!("`{below}` in the storage directory"),
+            DefaultValue::Text(text) => format!("`{text}`"),
+            DefaultValue::Number(how, _) => how.to_owned(),
+            DefaultValue::InStorage(below) => format!("`{below}` in the storage directory"),
         };
         format!("| `{}` | {value}{when} |\n", setting.name)
     });

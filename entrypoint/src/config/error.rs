@@ -20,7 +20,7 @@ pub enum ConfigError {
     #[error(
         "{variable} is set twice, in upper and lower case, to different values; Qdrant may use either, so remove one"
     )]
-    Twice {
+    SetTwice {
         /// The name in upper case.
         variable: Printable,
     },
@@ -77,7 +77,7 @@ impl ConfigError {
     pub fn variable(&self) -> &str {
         match self {
             Self::Unknown { variable, .. }
-            | Self::Twice { variable }
+            | Self::SetTwice { variable }
             | Self::NotText { variable } => variable.as_str(),
             Self::File { .. } => "RUN_MODE",
             Self::OldName { old, .. } => old,

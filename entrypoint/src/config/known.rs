@@ -104,9 +104,9 @@ pub(super) fn setting(name: &str) -> Option<&'static str> {
 
 /// The classification of a variable whose name starts with `QDRANT_`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum NameClass {
     /// A valid Qdrant setting, or a variable that is meant for another program.
-    Fine,
+    Valid,
     /// A misspelling of the given setting. Qdrant would ignore the variable.
     Misspelt(&'static str),
     /// A setting that Qdrant added after 1.19.0.
@@ -116,29 +116,29 @@ pub(super) enum Meaning {
 }
 
 /// Classifies an upper-case variable name. `has_key` indicates whether any API key is configured for Qdrant.
-pub(super) fn meaning(name: &str, has_key: bool) -> Meaning {
+pub(super) fn classify(name: &str, has_key: bool) -> NameClass {
     let setting = name.starts_with("QDRANT__");
     if setting && (KNOWN.contains(&name) || OPEN.iter().any(|part| name.starts_with(part))) {
-        return Meaning::Fine;
+        return NameClass::Valid;
     }
     let is_newer =
         |newer: &&str| name == *newer || (newer.ends_with("__") && name.starts_with(*newer));
     if NEWER.iter().any(is_newer) {
-        return Meaning::Newer;
+        return NameClass::Newer;
     }
     if name == CLIENT_API_KEY && !has_key {
-        return Meaning::Misspelt("QDRANT__SERVICE__API_KEY");
+        return NameClass::Misspelt("QDRANT__SERVICE__API_KEY");
     }
     let letters = |name: &str| name.replace(['_', '-', '.'], "");
     let same = KNOWN.iter().find(|known| letters(known) == letters(name));
     match (same, setting) {
-        (Some(known), _) if !SET_BY_KUBERNETES.contains(&name) => Meaning::Misspelt(known),
-        (_, false) => Meaning::Fine,
+        (Some(known), _) if !SET_BY_KUBERNETES.contains(&name) => NameClass::Misspelt(known),
+        (_, false) => NameClass::Valid,
         (_, true) => {
             let similar = nearest(name, KNOWN.iter().copied());
             match similar.filter(|known| resembles(name, known)) {
-                Some(known) if is_misspelt(name, known) => Meaning::Misspelt(known),
-                similar => Meaning::Unknown(similar),
+                Some(known) if is_misspelt(name, known) => NameClass::Misspelt(known),
+                similar => NameClass::Unknown(similar),
             }
         }
     }
@@ -178,7 +178,7 @@ mod tests {
             ("QDRANT_LOG_LEVEL", "QDRANT__LOG_LEVEL"),
             ("QDRANT_API_KEY", "QDRANT__SERVICE__API_KEY"),
         ] {
-            assert_eq!(meaning(name, false), Meaning::Misspelt(meant), "{name}");
+            assert_eq!(classify(name, false), NameClass::Misspelt(meant), "{name}");
         }
     }
 
@@ -197,13 +197,13 @@ mod tests {
             "QDRANT_URL",
             "QDRANT_API_KEY",
         ] {
-            assert_eq!(meaning(name, true), Meaning::Fine, "{name}");
+            assert_eq!(classify(name, true), NameClass::Valid, "{name}");
         }
         for name in [
             "QDRANT__STORAGE__HNSW_INDEX__M0",
             "QDRANT__SERVICE__OF_A_LATER_QDRANT",
         ] {
-            assert_eq!(meaning(name, false), Meaning::Unknown(None), "{name}");
+            assert_eq!(classify(name, false), NameClass::Unknown(None), "{name}");
         }
     }
 
@@ -214,7 +214,7 @@ mod tests {
             "QDRANT__STORAGE__SNAPSHOTS_CONFIG__GCS_CONFIG__BUCKET",
             "QDRANT__STORAGE__SNAPSHOTS_CONFIG__S3_CONFIG__PREFIX",
         ] {
-            assert_eq!(meaning(name, false), Meaning::Newer, "{name}");
+            assert_eq!(classify(name, false), NameClass::Newer, "{name}");
         }
         for (name, similar) in [
             ("QDRANT__SERVICE__HTTPS_PORT", "QDRANT__SERVICE__HTTP_PORT"),
@@ -223,8 +223,8 @@ mod tests {
                 "QDRANT__SERVICE__ENABLE_TLS",
             ),
         ] {
-            let expected = Meaning::Unknown(Some(similar));
-            assert_eq!(meaning(name, false), expected, "{name}");
+            let expected = NameClass::Unknown(Some(similar));
+            assert_eq!(classify(name, false), expected, "{name}");
         }
     }
 }

@@ -37,9 +37,9 @@ pub use self::error::{ConfigError, Printable};
 pub use self::old_names::OLD_NAMES;
 pub(crate) use self::reader::as_qdrant_reads;
 pub use self::types::{
-    AdoptStore, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat, LogLevel,
-    MinReplicationFactor, Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret,
-    StoreUrl, Word,
+    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat,
+    LogLevel, MinReplicationFactor, Period, QuorumRecoveryMode, RepairMode, RestoreMode, SafeName,
+    Secret, StoreUrl,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
@@ -85,31 +85,31 @@ impl Config {
         reader.derive(&vars::STOP_LINGER, &mut config.stop_linger, linger);
         let quotes = config.qdrant.normalize_keys();
         reader.unquote_other_settings();
-        backups::settle(&mut config, &mut reader, &env.mounts());
+        backups::derive_defaults(&mut config, &mut reader, &env.mounts());
         let copies = config
             .qdrant
             .replication_factor
-            .map_or(MinReplicationFactor::DEFAULT, MinReplicationFactor::Wanted);
+            .map_or(MinReplicationFactor::DEFAULT, MinReplicationFactor::Desired);
         reader.derive(&vars::COPIES, &mut config.min_replication_factor, copies);
-        let basis = qdrant::Basis {
+        let basis = qdrant::DefaultInputs {
             has_api_key: config.qdrant.api_key.is_some(),
             cluster_size,
             min_replication_factor: config
                 .min_replication_factor
-                .wanted()
+                .desired()
                 .unwrap_or(MinReplicationFactor::USUAL),
-            factor: config.qdrant.replication_factor,
+            replication_factor: config.qdrant.replication_factor,
         };
         config.qdrant.overrides = {
             let storage = &config.qdrant.storage_path;
-            let ours = qdrant::overrides(&basis, storage, |name| reader.holds(name));
+            let ours = qdrant::overrides(&basis, storage, |name| reader.is_set(name));
             ours.into_iter()
-                .chain(std::mem::take(&mut reader.corrected))
+                .chain(std::mem::take(&mut reader.normalized))
                 .collect()
         };
 
         config.effective = std::mem::take(&mut reader.effective);
-        let findings = rules::check(&config, &reader.broken);
+        let findings = rules::check(&config, &reader.invalid_variables);
         config.warnings = findings.warnings;
         config.warnings.append(&mut reader.warnings);
         config.warnings.extend(quotes);

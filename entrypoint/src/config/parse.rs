@@ -13,16 +13,16 @@ use planner::backup::schedule::Interval;
 
 use super::store_key::Prefix;
 use super::types::{
-    AdoptStore, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat, LogLevel,
-    MinReplicationFactor, Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret,
-    StoreUrl, Word,
+    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat,
+    LogLevel, MinReplicationFactor, Period, QuorumRecoveryMode, RepairMode, RestoreMode, SafeName,
+    Secret, StoreUrl,
 };
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The type of a variable's value. `parse` and `show` are inverses of each other.
-pub(super) trait Value: Sized {
+pub(super) trait VariableType: Sized {
     /// A short name of the type, for the documentation.
     const KIND: &'static str;
     /// Describes valid values. Error messages print it after "expected".
@@ -46,7 +46,7 @@ pub(super) fn unquoted(text: &str) -> &str {
 }
 
 /// Parses the value as written and, if that fails, retries without surrounding quotes and whitespace.
-pub(super) fn read<T: Value>(text: &str) -> Result<T> {
+pub(super) fn read<T: VariableType>(text: &str) -> Result<T> {
     let written = match T::QUOTES_COUNT {
         true => text,
         false => unquoted(text),
@@ -63,7 +63,7 @@ fn is_off(text: &str) -> bool {
     text != "0" && matches!(bool::parse(text), Ok(false))
 }
 
-impl<T: Value> Value for Option<T> {
+impl<T: VariableType> VariableType for Option<T> {
     const KIND: &'static str = T::KIND;
     const FORM: &'static str = T::FORM;
     const SECRET: bool = T::SECRET;
@@ -78,7 +78,7 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-impl Value for u32 {
+impl VariableType for u32 {
     const KIND: &'static str = "number";
     const FORM: &'static str = "a positive whole number";
 
@@ -95,7 +95,7 @@ impl Value for u32 {
     }
 }
 
-impl Value for usize {
+impl VariableType for usize {
     const KIND: &'static str = "number";
     const FORM: &'static str = "a whole number";
 
@@ -108,26 +108,26 @@ impl Value for usize {
     }
 }
 
-impl Value for MinReplicationFactor {
+impl VariableType for MinReplicationFactor {
     const KIND: &'static str = "number or `off`";
     const FORM: &'static str = "a positive whole number, or off";
 
     fn parse(text: &str) -> Result<Self> {
         match text {
             off if is_off(off) => Ok(Self::Off),
-            number => u32::parse(number).map(Self::Wanted),
+            number => u32::parse(number).map(Self::Desired),
         }
     }
 
     fn show(&self) -> Option<String> {
         match self {
             Self::Off => Some("off".to_owned()),
-            Self::Wanted(factor) => factor.show(),
+            Self::Desired(factor) => factor.show(),
         }
     }
 }
 
-impl Value for BackupInterval {
+impl VariableType for BackupInterval {
     const KIND: &'static str = "duration or `off`";
     const FORM: &'static str =
         "a whole number of seconds that divides 24h evenly, such as 15m or 1h, or off";
@@ -148,7 +148,7 @@ impl Value for BackupInterval {
     }
 }
 
-impl Value for Period {
+impl VariableType for Period {
     const KIND: &'static str = "duration or `off`";
     const FORM: &'static str = "a duration of at least 1s, such as 1m, or off";
 
@@ -170,7 +170,7 @@ impl Value for Period {
     }
 }
 
-impl Value for u16 {
+impl VariableType for u16 {
     const KIND: &'static str = "port";
     const FORM: &'static str = "a port from 1 to 65535";
 
@@ -200,7 +200,7 @@ fn digits(text: &str) -> Result<&str> {
     }
 }
 
-impl Value for bool {
+impl VariableType for bool {
     const KIND: &'static str = "boolean";
     const FORM: &'static str = "true or false";
 
@@ -218,7 +218,7 @@ impl Value for bool {
     }
 }
 
-impl Value for Duration {
+impl VariableType for Duration {
     const KIND: &'static str = "duration";
     const FORM: &'static str = "a duration with its unit, such as 250ms, 5s or 4m, at most 24h";
 
@@ -239,7 +239,7 @@ impl Value for Duration {
     }
 }
 
-impl Value for IpAddr {
+impl VariableType for IpAddr {
     const KIND: &'static str = "address";
     const FORM: &'static str = "an IP address without a port";
 
@@ -265,7 +265,7 @@ impl Value for IpAddr {
     }
 }
 
-impl Value for SocketAddr {
+impl VariableType for SocketAddr {
     const KIND: &'static str = "address and port";
     const FORM: &'static str = "an IP address with a port, such as 10.0.0.2:53 or [fd00::2]:53";
 
@@ -281,7 +281,7 @@ impl Value for SocketAddr {
     }
 }
 
-impl Value for PathBuf {
+impl VariableType for PathBuf {
     const KIND: &'static str = "path";
     const FORM: &'static str = "a path";
 
@@ -302,7 +302,7 @@ fn printable(text: &str) -> Result<&str> {
     Ok(text)
 }
 
-impl Value for StoreUrl {
+impl VariableType for StoreUrl {
     const KIND: &'static str = "path or URL";
     const FORM: &'static str =
         "a directory as file:///absolute/path, or a bucket as s3://name/prefix";
@@ -383,7 +383,7 @@ fn bucket(rest: &str) -> Result<StoreUrl> {
     Ok(StoreUrl::Bucket { name, prefix })
 }
 
-impl Value for url::Url {
+impl VariableType for url::Url {
     const KIND: &'static str = "`http://` URL";
     const FORM: &'static str = "the http:// URL that ECS provides";
 
@@ -399,7 +399,7 @@ impl Value for url::Url {
     }
 }
 
-impl Value for Secret {
+impl VariableType for Secret {
     const KIND: &'static str = "secret";
     const FORM: &'static str = "printable ASCII characters";
     const SECRET: bool = true;
@@ -423,9 +423,9 @@ impl Value for Secret {
     }
 }
 
-impl Value for Name {
+impl VariableType for SafeName {
     const KIND: &'static str = "name";
-    const FORM: &'static str = Name::FORM;
+    const FORM: &'static str = SafeName::EXPECTED_FORMAT;
 
     fn parse(text: &str) -> Result<Self> {
         Self::new(text).context("not a valid name")
@@ -436,7 +436,7 @@ impl Value for Name {
     }
 }
 
-impl Value for Word {
+impl VariableType for AsciiWord {
     const KIND: &'static str = "string";
     const FORM: &'static str = "1 to 1024 printable ASCII characters without spaces";
     // Keep the quotes: the store records the stack ID verbatim, so the same ID without quotes would look like a
@@ -452,7 +452,7 @@ impl Value for Word {
     }
 }
 
-impl Value for DnsName {
+impl VariableType for DnsName {
     const KIND: &'static str = "DNS name";
     const FORM: &'static str = "a DNS name such as qdrant.search.internal";
 
@@ -465,10 +465,10 @@ impl Value for DnsName {
     }
 }
 
-/// Implements [`Value`] for an enum of case-insensitive keywords, each with optional synonyms.
+/// Implements [`VariableType`] for an enum of case-insensitive keywords, each with optional synonyms.
 macro_rules! words {
     ($type:ty, $kind:literal, $form:literal, $($word:literal $(| $other:literal)* => $value:path),+) => {
-        impl Value for $type {
+        impl VariableType for $type {
             const KIND: &'static str = $kind;
             const FORM: &'static str = $form;
 

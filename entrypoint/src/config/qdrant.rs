@@ -44,7 +44,7 @@ impl QdrantSettings {
 
 /// The condition under which a default is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum When {
+pub(super) enum DefaultCondition {
     Always,
     /// Apply the default only if `api_key` is set. Peers never authenticate with the alternate key, so enforcing
     /// internal authentication without `api_key` would lock them out.
@@ -54,30 +54,30 @@ pub(super) enum When {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Value {
+pub(super) enum DefaultValue {
     Text(&'static str),
     /// A number computed from the configuration, with a description for the documentation.
-    Number(&'static str, fn(&Basis) -> u32),
+    Number(&'static str, fn(&DefaultInputs) -> u32),
     /// A directory below the data directory.
     InStorage(&'static str),
 }
 
 /// The inputs of the computed defaults.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Basis {
+pub(super) struct DefaultInputs {
     pub(super) has_api_key: bool,
     pub(super) cluster_size: u32,
     /// The desired replication factor, before it is capped at the cluster size.
     pub(super) min_replication_factor: u32,
     /// The default replication factor that the user configured in Qdrant, if any.
-    pub(super) factor: Option<u32>,
+    pub(super) replication_factor: Option<u32>,
 }
 
-impl Basis {
+impl DefaultInputs {
     /// The default replication factor. Unless the user set one, it is capped at the cluster size: a shard cannot have
     /// more replicas than there are tasks, and Qdrant never adds the missing replicas later.
     fn factor(&self) -> u32 {
-        self.factor
+        self.replication_factor
             .unwrap_or_else(|| self.min_replication_factor.min(self.cluster_size))
     }
 
@@ -101,17 +101,17 @@ impl Basis {
 /// A default that the entrypoint sets in Qdrant's environment.
 pub(super) struct Setting {
     pub(super) name: &'static str,
-    pub(super) value: Value,
-    pub(super) when: When,
+    pub(super) value: DefaultValue,
+    pub(super) when: DefaultCondition,
     /// Qdrant's stock value. Any other value in its configuration files was chosen by the user and takes precedence
     /// over our default. If this is `None`, our default always overrides the files.
-    pub(super) usual: Option<&'static str>,
+    pub(super) stock_value: Option<&'static str>,
 }
 
 impl Setting {
     /// Whether this value from Qdrant's configuration files takes precedence over our default.
     pub(super) fn yields_to(&self, text: &str) -> bool {
-        self.usual.is_some_and(|usual| usual != text)
+        self.stock_value.is_some_and(|usual| usual != text)
     }
 }
 
@@ -123,41 +123,41 @@ pub(super) static SETTINGS: &[Setting] = &[
     // Enables distributed mode, even for a single node. Without it Qdrant ignores its cluster arguments.
     Setting {
         name: "QDRANT__CLUSTER__ENABLED",
-        value: Value::Text("true"),
-        when: When::Always,
-        usual: None,
+        value: DefaultValue::Text("true"),
+        when: DefaultCondition::Always,
+        stock_value: None,
     },
     // Shortens the connection timeout from Qdrant's default of 2 seconds per attempt. A connection attempt to a stopped
     // task hangs, and blocks Qdrant's calls to all other peers, including those for leader elections.
     Setting {
         name: "QDRANT__CLUSTER__CONNECTION_TIMEOUT_MS",
-        value: Value::Text("200"),
-        when: When::Always,
-        usual: Some("2000"),
+        value: DefaultValue::Text("200"),
+        when: DefaultCondition::Always,
+        stock_value: Some("2000"),
     },
     // Shortens the Raft tick from Qdrant's default of 100 ms. Followers start an election after 20 to 40 ticks without
     // a heartbeat. A write that fails on a replica blocks until consensus deactivates that replica, which requires a
     // leader.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
-        value: Value::Text("50"),
-        when: When::Always,
-        usual: Some("100"),
+        value: DefaultValue::Text("50"),
+        when: DefaultCondition::Always,
+        stock_value: Some("100"),
     },
     // Keeps Qdrant's default Raft message timeout of one second despite the shorter tick.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__MESSAGE_TIMEOUT_TICKS",
-        value: Value::Text("20"),
-        when: When::Always,
-        usual: Some("10"),
+        value: DefaultValue::Text("20"),
+        when: DefaultCondition::Always,
+        stock_value: Some("10"),
     },
     // Without internal authentication the p2p port accepts any request, for example from another cluster's Qdrant after
     // an IP address is reused.
     Setting {
         name: "QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH",
-        value: Value::Text("true"),
-        when: When::WithApiKey,
-        usual: Some(""),
+        value: DefaultValue::Text("true"),
+        when: DefaultCondition::WithApiKey,
+        stock_value: Some(""),
     },
     // By default Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in the `tmp`
     // subdirectory of the snapshots directory. Qdrant clears `tmp` at startup, which would delete other tasks' files if
@@ -166,70 +166,70 @@ pub(super) static SETTINGS: &[Setting] = &[
         name: "QDRANT__STORAGE__TEMP_PATH",
         // Qdrant already keeps other temporary files in `<storage>/tmp`. Recovered shards are renamed into place, so
         // the temporary directory must be on the same file system as the data.
-        value: Value::InStorage("tmp"),
-        when: When::Always,
-        usual: None,
+        value: DefaultValue::InStorage("tmp"),
+        when: DefaultCondition::Always,
+        stock_value: None,
     },
     // New collections get enough replicas to survive the loss of a task. Qdrant's default is one replica.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR",
-        value: Value::Number(
+        value: DefaultValue::Number(
             "`ENTRYPOINT_REPLICATION_FACTOR` (3 when that is `off`), at most `ENTRYPOINT_CLUSTER_SIZE`",
-            Basis::factor,
+            DefaultInputs::factor,
         ),
-        when: When::Always,
-        usual: Some("1"),
+        when: DefaultCondition::Always,
+        stock_value: Some("1"),
     },
     // The number of replicas that must acknowledge a write. If it equaled the replication factor, one dead task would
     // block all writes until its replicas were dropped.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR",
-        value: Value::Number(
+        value: DefaultValue::Number(
             "the default replication factor minus 1, at least 1 and at most 2",
-            Basis::acknowledgements,
+            DefaultInputs::acknowledgements,
         ),
-        when: When::Always,
-        usual: Some("1"),
+        when: DefaultCondition::Always,
+        stock_value: Some("1"),
     },
     // Derives the shard count from the configured size, because Qdrant's default is the current number of peers, which
     // varies during rolling updates. With custom sharding, Qdrant applies it to each shard key.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
-        value: Value::Number(
+        value: DefaultValue::Number(
             "2, or 1 for a single task. Above six tasks, `ENTRYPOINT_CLUSTER_SIZE` divided by the default replication factor, rounded up, and at least 2",
-            Basis::shards,
+            DefaultInputs::shards,
         ),
-        when: When::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
-        usual: Some(""),
+        when: DefaultCondition::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
+        stock_value: Some(""),
     },
     // Silences the access log, which is dominated by the entrypoint's own requests. Set `INFO` to restore it.
     Setting {
         name: "QDRANT__LOG_LEVEL",
-        value: Value::Text("INFO,actix_web::middleware::logger=WARN"),
-        when: When::Always,
-        usual: Some("INFO"),
+        value: DefaultValue::Text("INFO,actix_web::middleware::logger=WARN"),
+        when: DefaultCondition::Always,
+        stock_value: Some("INFO"),
     },
 ];
 
 /// Returns the defaults that apply, omitting every variable that the user has set.
 pub(super) fn overrides(
-    basis: &Basis,
+    basis: &DefaultInputs,
     storage: &Path,
     set_by_user: impl Fn(&str) -> bool,
 ) -> Vec<(&'static str, String)> {
     SETTINGS
         .iter()
         .filter(|setting| match setting.when {
-            When::Always => true,
-            When::WithApiKey => basis.has_api_key,
-            When::Without(other) => !set_by_user(other),
+            DefaultCondition::Always => true,
+            DefaultCondition::WithApiKey => basis.has_api_key,
+            DefaultCondition::Without(other) => !set_by_user(other),
         })
         .filter(|setting| !set_by_user(setting.name))
         .map(|setting| {
             let value = match setting.value {
-                Value::Text(text) => text.to_owned(),
-                Value::Number(_, number) => number(basis).to_string(),
-                Value::InStorage(below) => storage.join(below).display().to_string(),
+                DefaultValue::Text(text) => text.to_owned(),
+                DefaultValue::Number(_, number) => number(basis).to_string(),
+                DefaultValue::InStorage(below) => storage.join(below).display().to_string(),
             };
             (setting.name, value)
         })

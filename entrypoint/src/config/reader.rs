@@ -12,10 +12,10 @@ use super::{
     env::Env,
     error::{ConfigError, Printable},
     files::{Files, Found},
-    known::{self, Meaning},
+    known::{self, NameClass},
     nearest::nearest,
     old_names::{OLD_NAMES, current_name},
-    parse::{Value, read, unquoted},
+    parse::{VariableType, read, unquoted},
     qdrant::SETTINGS,
 };
 
@@ -31,9 +31,9 @@ pub(super) struct Reader {
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
     /// Variables that failed to parse. Rules that use them are skipped, to avoid follow-on errors.
-    pub(super) broken: BTreeSet<&'static str>,
+    pub(super) invalid_variables: BTreeSet<&'static str>,
     /// Normalized values to pass to Qdrant instead of the originals, so that it reads the same values as we do.
-    pub(super) corrected: Vec<(&'static str, String)>,
+    pub(super) normalized: Vec<(&'static str, String)>,
 }
 
 impl Reader {
@@ -46,8 +46,8 @@ impl Reader {
             effective: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
-            broken: BTreeSet::new(),
-            corrected: Vec::new(),
+            invalid_variables: BTreeSet::new(),
+            normalized: Vec::new(),
         };
         for (name, value) in env.entries() {
             let name = as_qdrant_reads(name);
@@ -56,7 +56,7 @@ impl Reader {
                 .get(&name)
                 .is_some_and(|other| *other != value)
             {
-                reader.errors.push(ConfigError::Twice {
+                reader.errors.push(ConfigError::SetTwice {
                     variable: Printable::new(&name.to_string_lossy()),
                 });
             }
@@ -75,7 +75,7 @@ impl Reader {
     }
 
     /// Whether the variable is set, to any value, in the environment or in Qdrant's configuration files.
-    pub(super) fn holds(&self, name: &str) -> bool {
+    pub(super) fn is_set(&self, name: &str) -> bool {
         self.entries.contains_key(OsStr::new(name)) || self.in_files(name).is_some()
     }
 
@@ -87,13 +87,13 @@ impl Reader {
     }
 
     /// Returns the variable's value, or its default if it is unset or invalid. An invalid value records an error.
-    pub(super) fn read<T: Value>(&mut self, var: &'static Var<T>) -> T {
+    pub(super) fn read<T: VariableType>(&mut self, var: &'static Var<T>) -> T {
         let (value, file) = match self.parse(var) {
             Ok(Some((value, file))) => (value, file),
             other => {
                 if let Err(error) = other {
                     self.errors.push(error);
-                    self.broken.insert(var.name);
+                    self.invalid_variables.insert(var.name);
                 }
                 let value = (var.default)();
                 self.note(var.name, value.show(), Source::Default, None);
@@ -109,15 +109,15 @@ impl Reader {
     }
 
     /// Applies a default that is derived from other variables, unless `var` is set under its current or its old name.
-    pub(super) fn derive<T: Value>(&mut self, var: &Var<T>, field: &mut T, value: T) {
-        if !self.holds(self.name_in_use(var).unwrap_or(var.name)) {
-            self.settle(var.name, &value);
+    pub(super) fn derive<T: VariableType>(&mut self, var: &Var<T>, field: &mut T, value: T) {
+        if !self.is_set(self.name_in_use(var).unwrap_or(var.name)) {
+            self.set_effective(var.name, &value);
             *field = value;
         }
     }
 
     /// Updates the reported effective value of a variable whose default depends on other variables.
-    pub(super) fn settle(&mut self, name: &str, value: &impl Value) {
+    pub(super) fn set_effective(&mut self, name: &str, value: &impl VariableType) {
         let noted = self.effective.iter_mut().find(|noted| noted.name == name);
         if let Some(noted) = noted {
             noted.value = value.show();
@@ -136,13 +136,13 @@ impl Reader {
             if let (false, false, Some(known)) = (secret, ours, known::setting(name))
                 && unquoted(value) != value
             {
-                self.corrected.push((known, unquoted(value).to_owned()));
+                self.normalized.push((known, unquoted(value).to_owned()));
             }
         }
     }
 
     /// Returns the variable's name as the user wrote it, current or old, for use in error messages.
-    fn name_in_use<T: Value>(&self, var: &Var<T>) -> Result<&'static str, ConfigError> {
+    fn name_in_use<T: VariableType>(&self, var: &Var<T>) -> Result<&'static str, ConfigError> {
         let meaning = |name: &str| {
             let text = self.entries.get(OsStr::new(name))?.to_string_lossy();
             Some(
@@ -162,7 +162,7 @@ impl Reader {
     }
 
     /// Returns the parsed value and, if it comes from a Qdrant configuration file, that file's name.
-    fn parse<T: Value>(
+    fn parse<T: VariableType>(
         &mut self,
         var: &Var<T>,
     ) -> Result<Option<(T, Option<String>)>, ConfigError> {
@@ -206,7 +206,7 @@ impl Reader {
         if let (Group::Qdrant, false, Some(shown)) = (var.group, T::SECRET, value.show())
             && shown != text
         {
-            self.corrected.push((var.name, shown));
+            self.normalized.push((var.name, shown));
         }
         Ok(Some((value, file)))
     }
@@ -241,7 +241,7 @@ impl Reader {
         let keys = ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"];
         let has_key = keys
             .iter()
-            .any(|key| self.holds(key) && !self.is_empty(key));
+            .any(|key| self.is_set(key) && !self.is_empty(key));
         for name in self.entries.keys() {
             let name = name.to_string_lossy();
             let upper = name.to_ascii_uppercase();
@@ -254,17 +254,17 @@ impl Reader {
                     false => nearest(&name, ours.chain(old)).map(current_name),
                 }
             } else if upper.starts_with("QDRANT_") {
-                match known::meaning(&upper, has_key) {
-                    Meaning::Fine => None,
-                    Meaning::Misspelt(meant) => Some(meant),
-                    Meaning::Newer => {
+                match known::classify(&upper, has_key) {
+                    NameClass::Valid => None,
+                    NameClass::Misspelt(meant) => Some(meant),
+                    NameClass::Newer => {
                         self.warnings.push(format!(
                             "{}: this setting requires a Qdrant newer than 1.19.0; older releases ignore it",
                             Printable::new(&name)
                         ));
                         None
                     }
-                    Meaning::Unknown(similar) => {
+                    NameClass::Unknown(similar) => {
                         let advice = match similar {
                             Some(similar) => format!("did you mean {similar}?"),
                             None => "check the name".to_owned(),

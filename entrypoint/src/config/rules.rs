@@ -115,7 +115,7 @@ static RULES: &[Rule] = &[
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],
         check: |config, findings| {
             if let (Some(wanted), Some(factor)) = (
-                config.min_replication_factor.wanted(),
+                config.min_replication_factor.desired(),
                 config.qdrant.replication_factor,
             ) && factor < wanted.min(config.cluster_size)
             {

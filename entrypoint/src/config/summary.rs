@@ -27,10 +27,10 @@ impl Config {
             (self.qdrant.tls, "TLS (QDRANT__SERVICE__ENABLE_TLS)"),
             (self.canary != Period::Off, "canary (ENTRYPOINT_CANARY)"),
         ];
-        let list = |wanted: bool| {
+        let list = |desired: bool| {
             let names: Vec<_> = features
                 .iter()
-                .filter(|(on, _)| *on == wanted)
+                .filter(|(on, _)| *on == desired)
                 .map(|(_, name)| *name)
                 .collect();
             if names.is_empty() {

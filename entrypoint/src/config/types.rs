@@ -45,11 +45,11 @@ impl fmt::Debug for Secret {
 /// A name that is safe as a file name and in a log line: 1 to 255 of `A-Z a-z 0-9 . _ -`, without a leading dot.
 /// ECS service names and task IDs have this form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Name(String);
+pub struct SafeName(String);
 
-impl Name {
+impl SafeName {
     /// Describes a valid name, for error messages.
-    pub(crate) const FORM: &'static str =
+    pub(crate) const EXPECTED_FORMAT: &'static str =
         "a name of 1 to 255 letters, digits, '.', '_' or '-' that does not begin with a dot";
 
     /// Returns `None` if `text` is not a valid name.
@@ -65,7 +65,7 @@ impl Name {
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for SafeName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -73,9 +73,9 @@ impl fmt::Display for Name {
 
 /// 1 to 1024 printable ASCII characters without spaces, which is enough for an ARN.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Word(String);
+pub struct AsciiWord(String);
 
-impl Word {
+impl AsciiWord {
     /// Returns `None` if `text` is empty, too long, or contains anything but printable ASCII without spaces.
     pub fn new(text: &str) -> Option<Self> {
         ((1..=1024).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()))
@@ -218,20 +218,20 @@ pub enum MinReplicationFactor {
     /// Collections keep the replication factor that they were created with.
     Off,
     /// The controller raises any lower replication factor to this value.
-    Wanted(u32),
+    Desired(u32),
 }
 
 impl MinReplicationFactor {
     /// The default replication factor of new collections.
     pub(super) const USUAL: u32 = 3;
     /// The minimum replication factor that applies if no variable sets one.
-    pub(super) const DEFAULT: Self = Self::Wanted(Self::USUAL);
+    pub(super) const DEFAULT: Self = Self::Desired(Self::USUAL);
 
     /// The minimum replication factor, or `None` if none is enforced.
-    pub fn wanted(self) -> Option<u32> {
+    pub fn desired(self) -> Option<u32> {
         match self {
             Self::Off => None,
-            Self::Wanted(factor) => Some(factor),
+            Self::Desired(factor) => Some(factor),
         }
     }
 }
@@ -305,7 +305,7 @@ mod tests {
             "-x",
             &"x".repeat(255),
         ] {
-            assert!(Name::new(good).is_some(), "{good}");
+            assert!(SafeName::new(good).is_some(), "{good}");
         }
         for bad in [
             "",
@@ -318,7 +318,7 @@ mod tests {
             "é",
             &"x".repeat(256),
         ] {
-            assert!(Name::new(bad).is_none(), "{bad:?}");
+            assert!(SafeName::new(bad).is_none(), "{bad:?}");
         }
     }
 

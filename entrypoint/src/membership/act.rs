@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use planner::decision::{Action, DiscardReason, QuarantineReason};
 use planner::destruction::{self, Refused};
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
-use planner::observation::{Child as ChildView, Observation, Probe, Store};
+use planner::observation::{Observation, Probe, QdrantProcess as ChildView, Store};
 use planner::observed::Observed;
 use planner::records::{Claim, ClaimMode, ClusterIdentity, DataLabel, FORMAT, Stage};
 
@@ -28,9 +28,9 @@ pub(crate) struct RecoveryClaim<'a> {
     /// The unreachable peers.
     pub(crate) missing: &'a BTreeSet<PeerId>,
     /// The local commit index.
-    pub(crate) commit: u64,
+    pub(crate) commit_index: u64,
     /// The peers whose data is outdated, because other peers kept accepting writes without them.
-    pub(crate) behind: &'a BTreeSet<PeerId>,
+    pub(crate) stale_peers: &'a BTreeSet<PeerId>,
 }
 
 /// Why a membership action failed. The next iteration of the reconcile loop decides again.
@@ -39,11 +39,11 @@ pub(crate) enum ActError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error(transparent)]
-    Ledger(#[from] StoreRecordError),
+    StoreRecords(#[from] StoreRecordError),
     #[error(transparent)]
     Qdrant(#[from] QdrantError),
     #[error("request to Qdrant failed")]
-    Rest(#[source] Box<qdrant_api::Error>),
+    QdrantApi(#[source] Box<qdrant_api::Error>),
     #[error("cannot write the cluster metadata")]
     Metadata(#[from] MetadataError),
     #[error("Qdrant did not accept the request for a Raft snapshot")]
@@ -55,7 +55,7 @@ pub(crate) enum ActError {
     #[error("refused by a safety check: {0}")]
     Refused(Refused),
     #[error("the store was just initialized by service {0:?}; each service needs its own store")]
-    Taken(String),
+    ClaimTaken(String),
 }
 
 /// The resources that actions operate on.
@@ -68,16 +68,16 @@ pub(crate) struct ActionRunner<'a> {
 }
 
 impl ActionRunner<'_> {
-    /// Executes `action`. `seen` is the observation that led to this action.
+    /// Executes `action`. `observation` is the observation that led to this action.
     pub(crate) async fn act(
         &mut self,
         action: &Action,
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<(), ActError> {
-        let label = seen.disk.label.as_ref();
+        let label = observation.disk.label.as_ref();
         self.qdrant
             .expect_restore(label.is_some_and(|label| label.restore));
-        self.qdrant.expect_peers(seen);
+        self.qdrant.expect_peers(observation);
         match action {
             Action::Wait => Ok(()),
             Action::Claim {
@@ -93,15 +93,15 @@ impl ActionRunner<'_> {
                 commit,
                 behind,
             } => {
-                let wanted = RecoveryClaim {
+                let desired = RecoveryClaim {
                     number: *number,
                     previous,
                     survivors,
                     missing,
-                    commit: *commit,
-                    behind,
+                    commit_index: *commit,
+                    stale_peers: behind,
                 };
-                self.claim_recovery(label, wanted).await
+                self.claim_recovery(label, desired).await
             }
             Action::RepeatClaim => {
                 let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
@@ -118,41 +118,41 @@ impl ActionRunner<'_> {
                 }
                 Ok(())
             }
-            Action::Form => self.form(label, seen).await,
-            Action::Settle(formed) => self.settle(formed),
-            Action::StartFounder => Ok(self.qdrant.start(Start::Bootstrap).await?),
+            Action::FormGeneration => self.form(label, observation).await,
+            Action::RecordMembership(formed) => self.record_membership(formed),
+            Action::StartBootstrap => Ok(self.qdrant.start(Start::Bootstrap).await?),
             Action::StartMember => {
-                self.clear_hold(seen).await?;
+                self.clear_hold(observation).await?;
                 match self.disk.follow_address(self.qdrant.uri()) {
                     Err(DiskError::Mixed { .. }) if self.qdrant.may_differ_in_tls() => {}
                     followed => followed?,
                 }
-                Ok(self.qdrant.start(Start::Own).await?)
+                Ok(self.qdrant.start(Start::Restart).await?)
             }
             Action::StopForClaim(held) => self.stop_for_claim(held).await,
             Action::StartReinit => self.start_reinit().await,
             Action::Resume => self.resume().await,
             Action::StartRejoin { formed, via, uri } => {
-                self.start_rejoin(formed, *via, uri, seen).await
+                self.start_rejoin(formed, *via, uri, observation).await
             }
             Action::FinishRejoin { formed, settled } => self.rejoined(formed, settled).await,
             Action::StartJoiner { formed, via, uri } => self.join(label, formed, *via, uri).await,
-            Action::Publish(formed) => {
+            Action::PublishIdentity(formed) => {
                 metadata::CLUSTER_IDENTITY
                     .write_in_time(self.qdrant.client(), formed)
                     .await?;
-                self.qdrant.published();
+                self.qdrant.invalidate_identity();
                 tracing::info!(
                     event = events::PUBLISHED,
                     generation = formed.generation.number,
-                    complete = formed.complete,
+                    complete = formed.reached_initial_size,
                     "Published the cluster identity in the cluster metadata"
                 );
                 Ok(())
             }
             Action::FinishRestore => self.restored(),
-            Action::Recreate(formed) => self.recreate(formed).await,
-            Action::Kill => {
+            Action::RecreateRecords(formed) => self.recreate(formed).await,
+            Action::KillQdrant => {
                 self.qdrant.kill().await;
                 Ok(())
             }
@@ -161,7 +161,7 @@ impl ActionRunner<'_> {
                 requested.map_err(|error| ActError::RaftSnapshot(Box::new(error)))
             }
             Action::Discard(ground) => self.discard(ground).await,
-            Action::Quarantine(ground) => self.quarantine(ground, seen).await,
+            Action::Quarantine(ground) => self.quarantine(ground, observation).await,
         }
     }
 
@@ -180,7 +180,7 @@ impl ActionRunner<'_> {
         };
         let restore = mode == ClaimMode::Restore;
         let label =
-            DataLabel::founding(StoreId(random_id()), generation, previous.cloned(), restore);
+            DataLabel::bootstrapping(StoreId(random_id()), generation, previous.cloned(), restore);
         self.write_claim(label).await
     }
 
@@ -188,10 +188,10 @@ impl ActionRunner<'_> {
     pub(crate) async fn write_claim(&mut self, mut label: DataLabel) -> Result<(), ActError> {
         let identity = self
             .store_records
-            .identify(self.service, self.stack, label.store_id.clone())
+            .ensure_identity(self.service, self.stack, label.store_id.clone())
             .await?;
         if identity.service != self.service {
-            return Err(ActError::Taken(identity.service));
+            return Err(ActError::ClaimTaken(identity.service));
         }
         if label.stage != Stage::Founding && identity.store_id != label.store_id {
             return Err(ActError::Precondition(
@@ -201,13 +201,13 @@ impl ActionRunner<'_> {
         label.store_id = identity.store_id;
         self.disk.write_label(&label)?;
         let (generation, previous) = label
-            .claims()
+            .claimed_generation()
             .ok_or(ActError::Precondition("the data label has no claim"))?;
         let mut claim = self.claim_of(generation, previous, label.mode());
         if let Some(mark) = &label.recovery_claim {
             claim.survivors = mark.survivors.clone();
             claim.missing = mark.missing.clone();
-            claim.behind = mark.behind.clone();
+            claim.stale_peers = mark.stale_peers.clone();
         }
         let other = self.store_records.claim(generation.number, &claim).await?;
         if other.is_none() {
@@ -240,31 +240,31 @@ impl ActionRunner<'_> {
             stack: self.stack.map(str::to_owned),
             survivors: BTreeMap::new(),
             missing: BTreeSet::new(),
-            behind: BTreeSet::new(),
+            stale_peers: BTreeSet::new(),
         }
     }
 
     async fn form(
         &mut self,
         label: Option<&DataLabel>,
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<(), ActError> {
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
         let store = self.store_records.observe(Depth::Generations).await;
-        destruction::may_form(label, &store).map_err(ActError::Refused)?;
-        let ChildView::Running(Observed::Known(qdrant)) = &seen.child else {
+        destruction::may_form_generation(label, &store).map_err(ActError::Refused)?;
+        let ChildView::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
             return Err(ActError::Precondition("Qdrant is no longer responding"));
         };
         let formed = label
             .claimed(self.service, qdrant.peer_id)
             .ok_or(ActError::Precondition("the data label has no claim"))?;
-        match self.store_records.form(&formed).await? {
+        match self.store_records.record_formed(&formed).await? {
             None => {
                 tracing::info!(
                     event = events::FORMED,
                     generation = formed.generation.number,
                     token = formed.generation.token.0,
-                    founder = formed.founder.0,
+                    founder = formed.bootstrapper.0,
                     "Formed cluster generation {}",
                     formed.generation.number
                 );
@@ -277,7 +277,7 @@ impl ActionRunner<'_> {
                     );
                 }
                 // The store confirms that the generation is formed, so become a member now, not in the next iteration.
-                self.settle(&formed)
+                self.record_membership(&formed)
             }
             Some(_) => Err(ActError::Precondition(
                 "another task has already decided the claim's outcome",
@@ -285,7 +285,7 @@ impl ActionRunner<'_> {
         }
     }
 
-    pub(crate) fn settle(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
+    pub(crate) fn record_membership(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
         self.disk
             .write_label(&DataLabel::of(formed, Stage::Member))?;
         self.qdrant.joined();
@@ -316,23 +316,23 @@ impl ActionRunner<'_> {
         via: IpAddr,
         uri: &str,
     ) -> Result<(), ActError> {
-        let wanted = DataLabel::of(formed, Stage::Joining);
+        let desired = DataLabel::of(formed, Stage::Joining);
         // Record the generation on disk before starting Qdrant, so that the generation of its data is always known.
-        if label != Some(&wanted) {
-            self.disk.write_label(&wanted)?;
+        if label != Some(&desired) {
+            self.disk.write_label(&desired)?;
         }
         tracing::debug!("Joining the cluster through {via}");
-        self.qdrant.expect_restore(wanted.restore);
+        self.qdrant.expect_restore(desired.restore);
         Ok(self.qdrant.start(Start::Join { uri }).await?)
     }
 
     async fn recreate(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
         let identity = self
             .store_records
-            .identify(self.service, self.stack, formed.store_id.clone())
+            .ensure_identity(self.service, self.stack, formed.store_id.clone())
             .await?;
         if identity.store_id != formed.store_id {
-            return Err(ActError::Taken(identity.service));
+            return Err(ActError::ClaimTaken(identity.service));
         }
         self.store_records.renew_authority().await?;
         let mode = DataLabel::of(formed, Stage::Member).mode();
@@ -344,7 +344,7 @@ impl ActionRunner<'_> {
                 "the store has a different claim for this generation number",
             ));
         }
-        if self.store_records.form(formed).await?.is_none() {
+        if self.store_records.record_formed(formed).await?.is_none() {
             tracing::warn!(
                 event = events::RECREATED,
                 generation = formed.generation.number,
@@ -366,16 +366,17 @@ impl ActionRunner<'_> {
     async fn quarantine(
         &mut self,
         ground: &QuarantineReason,
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<(), ActError> {
         let (disk, runs, store) = self.reread().await?;
-        let proven = proven(&store, seen, self.service);
+        let proven = highest_formed_generation(&store, observation, self.service);
         let label = disk
             .label
             .as_ref()
             .ok_or(ActError::Precondition("the data label is missing"))?;
         let task = self.store_records.task();
-        let permission = destruction::member_that_permits(ground, self.service, task, seen, label);
+        let permission =
+            destruction::member_that_permits(ground, self.service, task, observation, label);
         destruction::may_quarantine(ground, &disk, runs, proven, permission)
             .map_err(ActError::Refused)?;
         let old = &label.generation;
@@ -395,18 +396,22 @@ impl ActionRunner<'_> {
         &mut self,
     ) -> Result<(planner::observation::Disk, bool, Observed<Store>), ActError> {
         let store = self.store_records.observe(Depth::Generations).await;
-        Ok((self.disk.observe()?, self.qdrant.running().is_some(), store))
+        Ok((
+            self.disk.observe()?,
+            self.qdrant.running_process().is_some(),
+            store,
+        ))
     }
 }
 
 /// Returns the highest generation known to have been formed, according to the store or any peer's cluster identity.
-pub(crate) fn proven<'a>(
+pub(crate) fn highest_formed_generation<'a>(
     store: &'a Observed<Store>,
-    seen: &'a Observation,
+    observation: &'a Observation,
     service: &str,
 ) -> Option<&'a GenerationId> {
     let in_store = store.known().into_iter().filter_map(Store::formed);
-    let by_peers = seen.peers.values().filter_map(|probe| match probe {
+    let by_peers = observation.peers.values().filter_map(|probe| match probe {
         Probe::Task {
             cluster_identity: Some(formed),
             ..

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use planner::ids::{PeerId, TaskId};
 use planner::observation::{Disk as DiskView, Dns};
-use planner::records::{ClaimOutcome, HoldMark, StoreIdentity};
+use planner::records::{ClaimOutcome, StoppedForClaim, StoreIdentity};
 
 use super::*;
 use crate::config::Config;
@@ -48,9 +48,9 @@ impl Fixture {
         let seen = Observation {
             disk: self.disk.observe().unwrap(),
             store: self.store_records.observe(Depth::Full).await,
-            dns: Dns::Arrived(BTreeSet::new()),
+            dns: Dns::Resolved(BTreeSet::new()),
             peers: BTreeMap::new(),
-            child: ChildView::Stopped,
+            qdrant_process: ChildView::Stopped,
             crash_loop: None,
         };
         let mut runner = ActionRunner {
@@ -88,7 +88,7 @@ fn claim() -> Action {
     Action::Claim {
         number: 1,
         previous: None,
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
     }
 }
 
@@ -102,10 +102,10 @@ fn formed(number: u64, token: &str) -> ClusterIdentity {
             token: token.into(),
         },
         previous: None,
-        founder: PeerId(7),
-        complete: false,
+        bootstrapper: PeerId(7),
+        reached_initial_size: false,
         survivors: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     }
 }
@@ -114,14 +114,14 @@ fn claim_of(generation: &GenerationId) -> Claim {
     Claim {
         format: FORMAT,
         token: generation.token.clone(),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
         task: "other".into(),
         uri: "http://o:1".to_owned(),
         previous: None,
         stack: None,
         survivors: BTreeMap::new(),
         missing: BTreeSet::new(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
     }
 }
 
@@ -137,7 +137,7 @@ async fn a_claim_is_labelled_and_can_be_repeated() {
     let store = store.known().unwrap();
     assert_eq!(store.identity.as_ref().unwrap().store_id, label.store_id);
     assert_eq!(
-        store.undecided().unwrap().1.claim.token,
+        store.open_claim().unwrap().1.claim.token,
         label.generation.token
     );
 }
@@ -169,7 +169,7 @@ async fn a_restore_claim_keeps_its_mode_until_the_restore_has_finished() {
     assert_eq!(fixture.label(), Some(finished));
 
     let mut fixture = Fixture::new().await;
-    fixture.act(Action::Recreate(formed)).await.unwrap();
+    fixture.act(Action::RecreateRecords(formed)).await.unwrap();
     let store = fixture.other().observe(Depth::Full).await;
     assert!(store.known().unwrap().formed().unwrap().restore);
     assert_eq!(mode(store), ClaimMode::Restore);
@@ -212,7 +212,7 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
         generation: ours.clone(),
         ..formed(1, "")
     };
-    fixture.store_records.form(&formed).await.unwrap();
+    fixture.store_records.record_formed(&formed).await.unwrap();
     let data = fixture.collection();
     for ground in [
         DiscardReason::ClaimAbandoned {
@@ -232,7 +232,10 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
 #[tokio::test]
 async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
     let mut fixture = Fixture::new().await;
-    fixture.act(Action::Settle(formed(1, "one"))).await.unwrap();
+    fixture
+        .act(Action::RecordMembership(formed(1, "one")))
+        .await
+        .unwrap();
     let data = fixture.collection();
     let newer = GenerationId {
         number: 2,
@@ -248,7 +251,7 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
     assert!(data.is_dir());
     let mut other = fixture.other();
     other.claim(2, &claim_of(&newer)).await.unwrap();
-    other.form(&formed(2, "two")).await.unwrap();
+    other.record_formed(&formed(2, "two")).await.unwrap();
     fixture.act(action()).await.unwrap();
     let seen = fixture.disk.observe().unwrap();
     assert!(seen.quarantined && !seen.collections && seen.label.is_none());
@@ -265,7 +268,7 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
 async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
     let mut fixture = Fixture::new().await;
     fixture
-        .act(Action::Recreate(formed(3, "three")))
+        .act(Action::RecreateRecords(formed(3, "three")))
         .await
         .unwrap();
     let store = fixture.other().observe(Depth::Full).await;
@@ -276,16 +279,18 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
     let mut fixture = Fixture::new().await;
     fixture
         .other()
-        .identify("others", None, "theirs".into())
+        .ensure_identity("others", None, "theirs".into())
         .await
         .unwrap();
     assert!(matches!(
-        fixture.act(Action::Recreate(formed(3, "three"))).await,
-        Err(ActError::Taken(_))
+        fixture
+            .act(Action::RecreateRecords(formed(3, "three")))
+            .await,
+        Err(ActError::ClaimTaken(_))
     ));
     assert!(matches!(
         fixture.act(claim()).await,
-        Err(ActError::Taken(_))
+        Err(ActError::ClaimTaken(_))
     ));
     assert!(fixture.label().is_none());
     let store = fixture.other().observe(Depth::Full).await;
@@ -303,14 +308,14 @@ async fn an_abandoned_claim_cannot_be_formed() {
     fixture.act(claim()).await.unwrap();
     fixture.other().abandon(1, "too slow").await.unwrap();
     // Forming the generation fails both because the claim is abandoned and because Qdrant is not running.
-    assert!(fixture.act(Action::Form).await.is_err());
+    assert!(fixture.act(Action::FormGeneration).await.is_err());
     let ours = fixture.label().unwrap().generation;
     let other = ClusterIdentity {
         generation: ours,
         ..formed(1, "")
     };
     assert!(matches!(
-        fixture.store_records.form(&other).await.unwrap(),
+        fixture.store_records.record_formed(&other).await.unwrap(),
         Some(ClaimOutcome::Abandoned { by, .. }) if by == TaskId::from("other")
     ));
 }
@@ -319,10 +324,13 @@ async fn an_abandoned_claim_cannot_be_formed() {
 async fn survivor() -> Fixture {
     let mut fixture = Fixture::new().await;
     fixture
-        .act(Action::Recreate(formed(1, "one")))
+        .act(Action::RecreateRecords(formed(1, "one")))
         .await
         .unwrap();
-    fixture.act(Action::Settle(formed(1, "one"))).await.unwrap();
+    fixture
+        .act(Action::RecordMembership(formed(1, "one")))
+        .await
+        .unwrap();
     fixture.collection();
     let raft = r#"{"state":{"hard_state":{"term":4,"vote":7,"commit":9},"conf_state":{"voters":[7,8]}},"this_peer_id":7}"#;
     std::fs::write(fixture.dir.path().join("disk/raft_state.json"), raft).unwrap();
@@ -355,13 +363,20 @@ async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked
     let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Member, 1));
     let store = fixture.other().observe(Depth::Full).await;
-    let claim = &store.known().unwrap().undecided().unwrap().1.claim;
+    let claim = &store.known().unwrap().open_claim().unwrap().1.claim;
     assert_eq!(claim.mode, ClaimMode::QuorumRecovery);
     assert_eq!(claim.survivors, [(PeerId(7), TaskId::from("us"))].into());
     // Starting Qdrant fails in this test, but the disk is updated before that.
     let failed = fixture.act(Action::StartReinit).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    assert!(fixture.label().unwrap().recovery_claim.unwrap().begun);
+    assert!(
+        fixture
+            .label()
+            .unwrap()
+            .recovery_claim
+            .unwrap()
+            .raft_was_reset
+    );
     assert_eq!(term(&fixture), 2 << 32);
     let refused = fixture.act(Action::Resume).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
@@ -394,7 +409,7 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
     };
     let mut other = fixture.other();
     other.claim(2, &claim_of(&claim)).await.unwrap();
-    let held = HoldMark {
+    let held = StoppedForClaim {
         task: "other".into(),
         claim,
     };
@@ -402,15 +417,18 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
         .act(Action::StopForClaim(held.clone()))
         .await
         .unwrap();
-    assert_eq!(fixture.label().unwrap().held, Some(held.clone()));
+    assert_eq!(
+        fixture.label().unwrap().stopped_for_claim,
+        Some(held.clone())
+    );
     let refused = fixture.act(Action::StartMember).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    assert_eq!(fixture.label().unwrap().held, Some(held));
+    assert_eq!(fixture.label().unwrap().stopped_for_claim, Some(held));
     other.abandon(2, "too slow").await.unwrap();
     // Starting Qdrant fails in this test, but the on-disk marker that keeps it stopped is removed before that.
     let failed = fixture.act(Action::StartMember).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    assert_eq!(fixture.label().unwrap().held, None);
+    assert_eq!(fixture.label().unwrap().stopped_for_claim, None);
 }
 
 #[tokio::test]
@@ -428,7 +446,7 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
     let mut fixture = survivor().await;
     let second = ClusterIdentity {
         previous: Some(formed(1, "one").generation),
-        founder: PeerId(9),
+        bootstrapper: PeerId(9),
         survivors: [PeerId(7), PeerId(9)].into(),
         ..formed(2, "two")
     };
@@ -444,7 +462,7 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
     );
     let mut other = fixture.other();
     other.claim(2, &claim_of(&second.generation)).await.unwrap();
-    other.form(&second).await.unwrap();
+    other.record_formed(&second).await.unwrap();
     let without_us = ClusterIdentity {
         survivors: [PeerId(9)].into(),
         ..second.clone()
@@ -456,7 +474,10 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
     let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Joining, 2));
     let mark = label.rejoin.unwrap();
-    assert_eq!((mark.left, mark.commit), ([PeerId(8)].into(), Some(9)));
+    assert_eq!(
+        (mark.departed_voters, mark.commit_index),
+        ([PeerId(8)].into(), Some(9))
+    );
     assert_eq!(term(&fixture), 4);
 }
 
@@ -464,6 +485,6 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
 async fn a_missing_qdrant_binary_is_named_in_the_error() {
     let mut fixture = Fixture::new().await;
     let error = fixture.act(Action::StartMember).await.unwrap_err();
-    let text = crate::log::chain(&error);
+    let text = crate::log::error_chain(&error);
     assert!(text.contains("/nowhere/qdrant"), "{text}");
 }

@@ -10,11 +10,13 @@ use std::time::Duration;
 use planner::destruction;
 use planner::ids::{GenerationId, PeerId, Token};
 use planner::observation::Observation;
-use planner::records::{ClaimMark, ClusterIdentity, DataLabel, HoldMark, RejoinMark, Stage};
+use planner::records::{
+    ClusterIdentity, DataLabel, OwnRecoveryClaim, PendingRejoin, Stage, StoppedForClaim,
+};
 use qdrant_api::{CollectionCluster, ReplicaState};
 
 use crate::events;
-use crate::membership::act::{ActError, ActionRunner, RecoveryClaim, proven};
+use crate::membership::act::{ActError, ActionRunner, RecoveryClaim, highest_formed_generation};
 use crate::qdrant::Start;
 
 /// How long Qdrant waits for a replica drop to be applied. The request timeout is slightly longer.
@@ -29,29 +31,32 @@ impl ActionRunner<'_> {
     pub(crate) async fn claim_recovery(
         &mut self,
         label: Option<&DataLabel>,
-        wanted: RecoveryClaim<'_>,
+        desired: RecoveryClaim<'_>,
     ) -> Result<(), ActError> {
         let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
-        let begun = label.recovery_claim.as_ref().is_some_and(|mark| mark.begun);
-        let mark = ClaimMark {
+        let raft_was_reset = label
+            .recovery_claim
+            .as_ref()
+            .is_some_and(|mark| mark.raft_was_reset);
+        let mark = OwnRecoveryClaim {
             claim: GenerationId {
-                number: wanted.number,
+                number: desired.number,
                 token: Token(uuid::Uuid::new_v4().simple().to_string()),
             },
-            previous: wanted.previous.clone(),
-            survivors: wanted.survivors.clone(),
-            missing: wanted.missing.clone(),
-            commit: wanted.commit,
-            behind: wanted.behind.clone(),
-            begun,
+            previous: desired.previous.clone(),
+            survivors: desired.survivors.clone(),
+            missing: desired.missing.clone(),
+            commit_index: desired.commit_index,
+            stale_peers: desired.stale_peers.clone(),
+            raft_was_reset,
         };
         tracing::warn!(
             event = events::RECOVERY_CLAIMED,
-            generation = wanted.number,
+            generation = desired.number,
             token = mark.claim.token.0,
             survivors = ?mark.survivors.values().map(|task| &task.0).collect::<Vec<_>>(),
             missing = ?mark.missing.iter().map(|peer| peer.0).collect::<Vec<_>>(),
-            commit = mark.commit,
+            commit = mark.commit_index,
             "Quorum is lost; claiming a new generation for the surviving peers"
         );
         self.write_claim(DataLabel {
@@ -72,8 +77,8 @@ impl ActionRunner<'_> {
             "the data label has no recovery claim",
         ))?;
         let first_term = mark.claim.first_term();
-        if !mark.begun {
-            mark.begun = true;
+        if !mark.raft_was_reset {
+            mark.raft_was_reset = true;
             self.disk.write_label(&label)?;
         }
         self.disk.raise_term(first_term)?;
@@ -82,13 +87,13 @@ impl ActionRunner<'_> {
 
     /// Stops Qdrant because another task is leading a quorum recovery. Writes a marker to disk first, so that Qdrant
     /// stays stopped if the entrypoint restarts.
-    pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
+    pub(crate) async fn stop_for_claim(&mut self, held: &StoppedForClaim) -> Result<(), ActError> {
         let mut label = self.disk.observe()?.label;
         let label = label
             .as_mut()
             .ok_or(ActError::Precondition("the data label is missing"))?;
-        if label.held.as_ref() != Some(held) {
-            label.held = Some(held.clone());
+        if label.stopped_for_claim.as_ref() != Some(held) {
+            label.stopped_for_claim = Some(held.clone());
             self.disk.write_label(label)?;
             tracing::warn!(
                 event = events::RECOVERY_RESTS,
@@ -97,7 +102,7 @@ impl ActionRunner<'_> {
                 "Stopping Qdrant while another task leads quorum recovery"
             );
         }
-        if self.qdrant.running().is_some() {
+        if self.qdrant.running_process().is_some() {
             self.qdrant.kill().await;
         }
         Ok(())
@@ -105,8 +110,13 @@ impl ActionRunner<'_> {
 
     /// Removes the on-disk marker that `stop_for_claim` wrote to keep Qdrant stopped, if it exists. Called before
     /// Qdrant is restarted.
-    pub(crate) async fn clear_hold(&mut self, seen: &Observation) -> Result<(), ActError> {
-        if seen.disk.label.as_ref().is_none_or(|s| s.held.is_none()) {
+    pub(crate) async fn clear_hold(&mut self, observation: &Observation) -> Result<(), ActError> {
+        if observation
+            .disk
+            .label
+            .as_ref()
+            .is_none_or(|s| s.stopped_for_claim.is_none())
+        {
             return Ok(());
         }
         let (disk, _, store) = self.reread().await?;
@@ -115,7 +125,7 @@ impl ActionRunner<'_> {
             .ok_or(ActError::Precondition("the data label is missing"))?;
         destruction::may_restart_after_claim(&label, &store).map_err(ActError::Refused)?;
         Ok(self.disk.write_label(&DataLabel {
-            held: None,
+            stopped_for_claim: None,
             ..label
         })?)
     }
@@ -144,10 +154,10 @@ impl ActionRunner<'_> {
         formed: &ClusterIdentity,
         via: IpAddr,
         uri: &str,
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<(), ActError> {
         let (disk, runs, store) = self.reread().await?;
-        let proven = proven(&store, seen, self.service);
+        let proven = highest_formed_generation(&store, observation, self.service);
         destruction::may_rejoin(formed, &disk, runs, proven).map_err(ActError::Refused)?;
         let label = disk
             .label
@@ -156,11 +166,12 @@ impl ActionRunner<'_> {
         let earlier = label.rejoin.as_ref();
         if earlier.is_none() || label.generation != formed.generation {
             let left = disk.voters.difference(&formed.survivors).copied();
-            let recovery_claim = label.recovery_claim.as_ref().map(|mark| mark.commit);
-            let mark = RejoinMark {
-                left: left.collect(),
+            let recovery_claim = label.recovery_claim.as_ref().map(|mark| mark.commit_index);
+            let mark = PendingRejoin {
+                departed_voters: left.collect(),
                 // Prefer a commit index saved earlier: after a Raft reset, the index on disk does not reflect the data.
-                commit: recovery_claim.or_else(|| earlier.map_or(disk.commit, |mark| mark.commit)),
+                commit_index: recovery_claim
+                    .or_else(|| earlier.map_or(disk.commit_index, |mark| mark.commit_index)),
             };
             self.disk.write_label(&DataLabel {
                 rejoin: Some(mark),
@@ -185,7 +196,7 @@ impl ActionRunner<'_> {
         formed: &ClusterIdentity,
         settled: &BTreeSet<PeerId>,
     ) -> Result<(), ActError> {
-        let rest = |error| ActError::Rest(Box::new(error));
+        let rest = |error| ActError::QdrantApi(Box::new(error));
         let client = self.qdrant.client().with_timeout(REQUEST_TIMEOUT);
         let mut drops = 0;
         for collection in client.collections().await.map_err(rest)? {
@@ -212,7 +223,7 @@ impl ActionRunner<'_> {
             generation = formed.generation.number,
             "Rejoined the cluster after quorum recovery"
         );
-        self.settle(formed)
+        self.record_membership(formed)
     }
 }
 
@@ -231,7 +242,7 @@ fn shards_to_drop(replicas: &CollectionCluster, settled: &BTreeSet<PeerId>) -> V
         .iter()
         .filter(|local| local.state == ReplicaState::Active)
         .map(|local| local.shard_id)
-        .filter(|shard| destruction::may_drop_own_copy(&elsewhere(*shard), settled).is_ok())
+        .filter(|shard| destruction::may_drop_own_replica(&elsewhere(*shard), settled).is_ok())
         .collect()
 }
 

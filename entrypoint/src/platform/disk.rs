@@ -21,7 +21,7 @@ use planner::ids::PeerId;
 use planner::observation::Disk as View;
 use planner::records::{DataLabel, FORMAT, Stage};
 
-pub(crate) use lock::Held;
+pub(crate) use lock::DiskLock;
 
 const STATE_DIR: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
@@ -31,7 +31,7 @@ const SERVED: &str = "served";
 const PEER: &str = "peer";
 const QUARANTINE: &str = "aside";
 /// A marker file that exists while Qdrant's files are being deleted or quarantined. An interrupted operation must be
-/// completed ([`Disk::finish`]) before the disk is used for anything else.
+/// completed ([`Disk::finish_interrupted_cleanup`]) before the disk is used for anything else.
 const FREEING: &str = "freeing";
 /// The size limit for reading `stamp.json`, which is normally a few hundred bytes long.
 const LABEL_LIMIT: u64 = 64 << 10;
@@ -148,8 +148,8 @@ impl Disk {
     ///
     /// # Errors
     /// [`DiskError::Shared`] if another task still holds the lock after `timeout`.
-    pub(crate) async fn lock(&self, task: &str, timeout: Duration) -> Result<Held, DiskError> {
-        lock::hold(&self.state_dir(), &self.storage, task, timeout).await
+    pub(crate) async fn lock(&self, task: &str, timeout: Duration) -> Result<DiskLock, DiskError> {
+        lock::acquire(&self.state_dir(), &self.storage, task, timeout).await
     }
 
     /// Updates this peer's address in the Raft state to `uri` if it is the cluster's only peer. Qdrant announces a
@@ -160,7 +160,7 @@ impl Disk {
 
     /// Completes a deletion or quarantine that a crash or error interrupted, and returns whether there was one. Call it
     /// before every observation of the disk, so that a stale marker is never applied to newer data.
-    pub(crate) fn finish(&self) -> Result<bool, DiskError> {
+    pub(crate) fn finish_interrupted_cleanup(&self) -> Result<bool, DiskError> {
         let Some(target) = read_if_exists(&self.state_dir().join(FREEING), 4096)? else {
             return Ok(false);
         };
@@ -209,8 +209,8 @@ impl Disk {
             joined: raft.as_ref().is_some_and(|raft| raft.term > 0),
             collections: has_entries(&self.storage.join("collections"))?,
             quarantined: has_entries(&self.state_dir().join(QUARANTINE))?,
-            served: self.served()?,
-            commit: raft.as_ref().map(|raft| raft.commit),
+            was_ready: self.served()?,
+            commit_index: raft.as_ref().map(|raft| raft.commit_index),
             term: raft.as_ref().map_or(0, |raft| raft.term),
             voters: raft
                 .as_ref()
@@ -235,13 +235,13 @@ impl Disk {
     pub(crate) fn belongs_to(&self, task: &str) -> Result<(), DiskError> {
         let path = self.state_dir().join(SERVED);
         match read_if_exists(&path, LABEL_LIMIT)? {
-            Some(mark) if mark != task.as_bytes() => self.unmark_served(),
+            Some(mark) if mark != task.as_bytes() => self.unmark_ready(),
             _ => Ok(()),
         }
     }
 
     /// Removes the marker file that records that this task became ready.
-    pub(crate) fn unmark_served(&self) -> Result<(), DiskError> {
+    pub(crate) fn unmark_ready(&self) -> Result<(), DiskError> {
         let path = self.state_dir().join(SERVED);
         fs::remove_file(&path).at("remove", &path)?;
         sync_dir(&self.state_dir())
@@ -249,7 +249,7 @@ impl Disk {
 
     /// Records that this task became ready, so that a restarted process reports ready immediately. Otherwise ECS would
     /// stop the task and its disk would be lost.
-    pub(crate) fn mark_served(&self, task: &str) -> Result<(), DiskError> {
+    pub(crate) fn mark_ready(&self, task: &str) -> Result<(), DiskError> {
         self.write(SERVED, task.as_bytes())
     }
 
@@ -299,14 +299,14 @@ impl Disk {
 
     /// Deletes Qdrant's files and `stamp.json`. The caller must check `planner::destruction` immediately before.
     pub(crate) fn discard(&self) -> Result<(), DiskError> {
-        self.finish()?;
+        self.finish_interrupted_cleanup()?;
         self.begin_freeing("")
     }
 
     /// Moves Qdrant's files to `.entrypoint/aside/<name>` and removes `stamp.json`. The caller must check
     /// `planner::destruction` immediately before.
     pub(crate) fn quarantine(&self, name: &str) -> Result<(), DiskError> {
-        if self.finish()? {
+        if self.finish_interrupted_cleanup()? {
             return Ok(());
         }
         self.begin_freeing(&self.unused_quarantine_name(name))
@@ -447,7 +447,7 @@ fn remove_if_exists(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Creates a subdirectory of `.entrypoint` that only this user can access.
-pub(crate) fn private(storage: &Path, name: &str) -> Result<PathBuf, DiskError> {
+pub(crate) fn create_private_dir(storage: &Path, name: &str) -> Result<PathBuf, DiskError> {
     let path = storage.join(STATE_DIR).join(name);
     let mut folder = fs::DirBuilder::new();
     let made = folder.recursive(true).mode(0o700).create(&path);

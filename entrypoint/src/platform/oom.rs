@@ -23,7 +23,7 @@ pub enum Oom {
 impl Oom {
     /// Classifies a child's exit by comparing the OOM kill counter before it started and after it exited. `killed`
     /// means that it died from a SIGKILL that we did not send.
-    pub fn judge(killed: bool, before: Option<u64>, after: Option<u64>) -> Self {
+    pub fn classify_exit(killed: bool, before: Option<u64>, after: Option<u64>) -> Self {
         match (killed, before, after) {
             (false, ..) => Self::No,
             (true, Some(before), Some(after)) if after > before => Self::Yes,

@@ -201,7 +201,7 @@ impl Build {
 }
 
 /// Runs `program --version` and parses its output.
-pub(super) async fn ask(program: &Path, env: Vec<(OsString, OsString)>) -> Result<Build> {
+pub(super) async fn read_version(program: &Path, env: Vec<(OsString, OsString)>) -> Result<Build> {
     let (answer, output) = pipe().map_err(|error| anyhow!("cannot create a pipe: {error:#}"))?;
     let args = vec!["--version".into()];
     let mut spec = Spec::new(program.to_owned(), args, Environment::Exactly(env));
@@ -267,9 +267,9 @@ mod tests {
         .unwrap();
         assert_eq!(build.fingerprint.as_deref(), Some("0a1b"));
         assert_eq!(build.patches.len(), 4);
-        let lacks = build.missing_patch_effects();
-        assert_eq!(lacks.len(), EFFECTS_IF_MISSING.len() - 3);
-        assert!(lacks[0].contains("stable storage"), "{lacks:?}");
+        let missing = build.missing_patch_effects();
+        assert_eq!(missing.len(), EFFECTS_IF_MISSING.len() - 3);
+        assert!(missing[0].contains("stable storage"), "{missing:?}");
     }
 
     #[test]
@@ -324,7 +324,7 @@ mod tests {
                 .unwrap()
                 .success()
         );
-        ask(&program, vec![("PATH".into(), "/bin:/usr/bin".into())]).await
+        read_version(&program, vec![("PATH".into(), "/bin:/usr/bin".into())]).await
     }
 
     #[tokio::test]
@@ -336,7 +336,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(why.contains("broken") && why.contains('3'), "{why}");
-        let missing = ask(Path::new("/nowhere/qdrant"), Vec::new()).await;
+        let missing = read_version(Path::new("/nowhere/qdrant"), Vec::new()).await;
         assert!(
             missing
                 .unwrap_err()

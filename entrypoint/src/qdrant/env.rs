@@ -4,7 +4,7 @@
 use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
 
-use super::FOUNDER;
+use super::BOOTSTRAP_VARIABLE;
 use crate::config::{Config, as_qdrant_reads};
 
 /// The private and link-local networks, which bypass the proxy. They contain the tasks and the services of their hosts.
@@ -56,15 +56,16 @@ pub(super) fn of(
 /// `QDRANT_FOUNDER`, if set on all tasks, would let each of them bootstrap its own cluster.
 fn is_withheld(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
-    name.starts_with("ENTRYPOINT_") || ["QDRANT_URI", "QDRANT_BOOTSTRAP", FOUNDER].contains(&&*name)
+    name.starts_with("ENTRYPOINT_")
+        || ["QDRANT_URI", "QDRANT_BOOTSTRAP", BOOTSTRAP_VARIABLE].contains(&&*name)
 }
 
 /// Returns the `NO_PROXY` value if a proxy is configured. Qdrant fetches shard snapshots from other tasks and sends
 /// them the API key, so that traffic must be direct. A VPC's network is at most a /16 (IPv4) or a /56 (IPv6).
 fn without_proxy(env: &Variables, address: IpAddr) -> Option<String> {
-    let get = |wanted: &str| {
+    let get = |desired: &str| {
         let mut all = env.iter().rev();
-        let (_, value) = all.find(|(name, _)| name == wanted)?;
+        let (_, value) = all.find(|(name, _)| name == desired)?;
         value.to_str()
     };
     let is_set = |name: &&str| get(name).is_some_and(|value| !value.is_empty());
@@ -109,8 +110,8 @@ mod tests {
         ]);
         for name in ["NO_PROXY", "no_proxy"] {
             let direct: Vec<_> = through[name].split(',').collect();
-            for wanted in ["a.internal", "10.0.0.0/8", "198.18.3.4/16", "fc00::/7"] {
-                assert!(direct.contains(&wanted), "{wanted}: {direct:?}");
+            for desired in ["a.internal", "10.0.0.0/8", "198.18.3.4/16", "fc00::/7"] {
+                assert!(direct.contains(&desired), "{desired}: {direct:?}");
             }
         }
     }

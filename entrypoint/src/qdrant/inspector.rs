@@ -13,7 +13,7 @@ use qdrant_api::{Client, Cluster, ClusterInfo, NodeInspection};
 use sha2::{Digest, Sha256};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// How long a reconcile iteration waits for an inspection of Qdrant. A later iteration picks up a slower result.
 const WAIT: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ impl Inspector {
         let stable = applied.filter(|_| self.applied == applied);
         (self.pending, self.applied) = (info.raft.pending_operations, applied);
         let current = self.latest.as_ref().is_some_and(|latest| {
-            latest.layout.commit == Some(info.raft.commit) && latest.unloaded.is_empty()
+            latest.layout.commit_index == Some(info.raft.commit) && latest.unloaded.is_empty()
         });
         let healthy = !self.stale
             && self
@@ -90,8 +90,8 @@ impl Inspector {
         };
         self.running = None;
         let (reading, took) = match ended {
-            Ok((reading, took)) => (reading.map_err(|error| chain(&error)), took),
-            Err(panic) => (Err(chain(&panic)), LONGEST_PAUSE),
+            Ok((reading, took)) => (reading.map_err(|error| error_chain(&error)), took),
+            Err(panic) => (Err(error_chain(&panic)), LONGEST_PAUSE),
         };
         self.last = Some((Instant::now(), took));
         self.failure = reading.as_ref().err().cloned();
@@ -151,7 +151,7 @@ async fn read(
 }
 
 impl Reading {
-    fn new(node: &NodeInspection, peer: u64, commit: Option<u64>) -> Self {
+    fn new(node: &NodeInspection, peer: u64, commit_index: Option<u64>) -> Self {
         let is_active = |(name, shard): &&(String, u32)| {
             let state = || node.replicas.get(name)?.get(shard)?.get(&peer);
             state().is_some_and(|state| state == "Active")
@@ -170,7 +170,7 @@ impl Reading {
             replicas: shards.filter(|states| states.contains_key(&peer)).count(),
             recovery_mode: node.recovery_mode,
             layout: Layout {
-                commit,
+                commit_index,
                 digest: digest(node),
             },
             unloaded: unloaded.collect(),

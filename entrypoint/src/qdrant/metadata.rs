@@ -22,12 +22,12 @@ pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The key of the cluster identity, which proves that a peer is a member of a generation.
 pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
-    MetadataKey::plain(CLUSTER_IDENTITY_KEY);
+    MetadataKey::unversioned(CLUSTER_IDENTITY_KEY);
 /// The controller's current instructions to tasks: which task may join or become ready, and which is being drained.
 /// They share one record, so that only one of each can be active.
 pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
 /// The shards that have lost their last replica.
-pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");
+pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::unversioned("entrypoint.losses");
 /// The progress of a disaster recovery.
 pub(crate) const RESTORE: MetadataKey<RestoreProgress> = MetadataKey::versioned(RESTORE_KEY);
 /// An operator's decision about a disaster recovery.
@@ -62,7 +62,7 @@ pub(crate) struct MetadataKey<T> {
 
 impl<T> MetadataKey<T> {
     /// An unversioned key: any value that deserializes as `T` is valid.
-    pub(crate) const fn plain(name: &'static str) -> Self {
+    pub(crate) const fn unversioned(name: &'static str) -> Self {
         Self {
             name,
             versioned: false,
@@ -74,7 +74,7 @@ impl<T> MetadataKey<T> {
     const fn versioned(name: &'static str) -> Self {
         Self {
             versioned: true,
-            ..Self::plain(name)
+            ..Self::unversioned(name)
         }
     }
 

@@ -41,7 +41,7 @@ use self::watch::{CommitProbe, ReadyWatch};
 
 pub use self::build::Build;
 pub(crate) use self::ports::check as check_ports;
-pub(crate) use self::start::FOUNDER;
+pub(crate) use self::start::BOOTSTRAP_VARIABLE;
 pub(crate) use self::start::Start;
 pub(crate) use self::watch::probe_commit;
 
@@ -198,9 +198,9 @@ impl Qdrant {
             restarts: Restarts::default(),
             joins: Restarts::default(),
             policy: RestartPolicy {
-                min: config.restart_min,
-                max: config.restart_max,
-                calm: config.restart_max * 2,
+                min_delay: config.restart_min,
+                max_delay: config.restart_max,
+                stable_after: config.restart_max * 2,
             },
             backoff_until: None,
             recovery: Recovery::from_env(|name| std::env::var_os(name)),
@@ -222,9 +222,9 @@ impl Qdrant {
     }
 
     /// Determines and logs the binary's version and patches. A failure is not fatal.
-    pub(crate) async fn identify(&mut self) {
+    pub(crate) async fn detect_build(&mut self) {
         let Program { program, env, .. } = &self.start;
-        self.build = build::ask(program, env.clone()).await;
+        self.build = build::read_version(program, env.clone()).await;
         match &self.build {
             Ok(build) => tracing::info!(
                 event = events::QDRANT_BUILD,
@@ -242,7 +242,7 @@ impl Qdrant {
     }
 
     /// The Qdrant version, such as `1.19.0`, if known.
-    pub(crate) fn release(&self) -> Option<&str> {
+    pub(crate) fn version(&self) -> Option<&str> {
         let build = self.build.as_ref().ok();
         build.map(|build| build.version.as_str())
     }
@@ -278,8 +278,9 @@ impl Qdrant {
     }
 
     /// Checks the observed members for one whose TLS setting is incompatible with this Qdrant.
-    pub(crate) fn expect_peers(&mut self, seen: &Observation) {
-        self.unreachable = unreachable_peer(seen, self.uri(), self.mixes_tls()).map(str::to_owned);
+    pub(crate) fn expect_peers(&mut self, observation: &Observation) {
+        self.unreachable =
+            unreachable_peer(observation, self.uri(), self.mixes_tls()).map(str::to_owned);
     }
 
     /// Returns the alarm text for a TLS mismatch or a rejected API key.
@@ -306,7 +307,7 @@ impl Qdrant {
     }
 
     /// Drops the cached cluster identity after a new one was written to the cluster metadata.
-    pub(crate) fn published(&mut self) {
+    pub(crate) fn invalidate_identity(&mut self) {
         self.cluster_identity = None;
     }
 
@@ -369,7 +370,7 @@ impl Qdrant {
     }
 
     /// A handle to the running process, for example to wait for its exit.
-    pub(crate) fn running(&self) -> Option<Child> {
+    pub(crate) fn running_process(&self) -> Option<Child> {
         self.child.clone()
     }
 
@@ -382,8 +383,8 @@ impl Qdrant {
         self.suspension.of(None);
         let policy = if self.joining {
             RestartPolicy {
-                min: Duration::from_millis(200),
-                max: Duration::from_secs(5),
+                min_delay: Duration::from_millis(200),
+                max_delay: Duration::from_secs(5),
                 ..self.policy
             }
         } else {
@@ -482,18 +483,18 @@ impl Qdrant {
         let stable = self
             .child
             .as_ref()
-            .is_some_and(|child| child.uptime() > self.policy.calm);
+            .is_some_and(|child| child.uptime() > self.policy.stable_after);
         let exit = self.last_exit.as_ref()?;
         (self.restarts.is_crash_loop() && !stable).then(|| exit.to_string())
     }
 
     /// The last response from `/cluster`.
-    pub(crate) fn last(&self) -> Option<&ClusterInfo> {
+    pub(crate) fn last_cluster_info(&self) -> Option<&ClusterInfo> {
         self.last.as_ref()
     }
 
     /// Waits for the child to exit, or forever if there is none.
-    pub(crate) async fn ended(child: Option<Child>) {
+    pub(crate) async fn wait_for_exit(child: Option<Child>) {
         match child {
             Some(child) => {
                 child.wait().await;

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use planner::ids::PeerId;
 use planner::membership::health::Inspection;
 use planner::names::ShardRef;
-use planner::observation::{Child as ChildView, Qdrant as View};
+use planner::observation::{Qdrant as View, QdrantProcess as ChildView};
 use planner::observed::Observed;
 use planner::records::{ClusterIdentity, ControllerOrders, DataLabel};
 use qdrant_api::{Cluster, ClusterInfo, ConsensusThread};
 
 use super::{Qdrant, metadata};
-use crate::log::observed;
+use crate::log::to_observed;
 
 const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 
@@ -34,14 +34,14 @@ impl Qdrant {
         let suspension = self.suspension.clone();
         tokio::select! {
             biased;
-            () = suspension.begins() => {
+            () = suspension.until_suspended() => {
                 ChildView::Running(Observed::Unknown("Qdrant is suspended".to_owned()))
             }
-            view = self.ask(probe_commit, restoring) => view,
+            view = self.query_state(probe_commit, restoring) => view,
         }
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn query_state(
         &mut self,
         probe_commit: bool,
         restoring: Option<&DataLabel>,
@@ -58,19 +58,21 @@ impl Qdrant {
                     "Qdrant's cluster mode is disabled".to_owned(),
                 ));
             }
-            Err(error) => return ChildView::Running(Observed::Unknown(crate::log::chain(&error))),
+            Err(error) => {
+                return ChildView::Running(Observed::Unknown(crate::log::error_chain(&error)));
+            }
         };
         let cluster_identity = self.cluster_identity().await;
         let orders = self.orders(&info).await;
-        let restored = match restoring {
+        let is_restore_finished = match restoring {
             Some(label) => self.restored(label).await,
             None => Observed::Unknown("not checked".to_owned()),
         };
         self.inspector.observe(&self.client, &info).await;
-        let commits = self.commit.poll(&self.client, probe_commit);
+        let can_commit = self.commit.poll(&self.client, probe_commit);
         let view = View {
             peer_id: PeerId(info.peer_id),
-            leads: info.leads_itself(),
+            is_leader: info.leads_itself(),
             has_leader: info.raft.leader.is_some(),
             is_voter: info.raft.is_voter,
             peers: info
@@ -82,10 +84,10 @@ impl Qdrant {
             consensus_stopped: matches!(info.consensus_thread, ConsensusThread::Stopped),
             ready: self.ready.poll(&self.client),
             cluster_identity,
-            commits,
-            commit: info.raft.commit,
+            can_commit,
+            commit_index: info.raft.commit,
             orders,
-            restored,
+            is_restore_finished,
         };
         self.last = Some(info);
         ChildView::Running(Observed::Known(view))
@@ -115,17 +117,17 @@ impl Qdrant {
     /// initial size: after that only its restore state can change, which is read separately.
     async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
         if let Some(cluster_identity) = &self.cluster_identity
-            && cluster_identity.complete
+            && cluster_identity.reached_initial_size
         {
             return Observed::Known(Some(cluster_identity.clone()));
         }
         let read = metadata::CLUSTER_IDENTITY.read(&self.client).await;
-        observed(read.inspect(|identity| self.cluster_identity.clone_from(identity)))
+        to_observed(read.inspect(|identity| self.cluster_identity.clone_from(identity)))
     }
 
     async fn restored(&self, label: &DataLabel) -> Observed<bool> {
         let read = metadata::RESTORE.read(&self.client).await;
-        observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
+        to_observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
     }
 
     /// Reads the controller's admissions and drains. An empty record is cached while the commit index is unchanged.
@@ -142,8 +144,9 @@ impl Qdrant {
         if unchanged && self.no_orders_at.is_some_and(is_cached) {
             return Observed::Known(ControllerOrders::default());
         }
-        let orders = observed(metadata::ORDERS.read_or_default(&self.client).await);
-        let empty = |orders: &ControllerOrders| orders.grant.is_none() && orders.leaving.is_none();
+        let orders = to_observed(metadata::ORDERS.read_or_default(&self.client).await);
+        let empty =
+            |orders: &ControllerOrders| orders.admission.is_none() && orders.drain.is_none();
         let empty = orders.known().is_some_and(empty);
         self.no_orders_at = (unchanged && empty).then(|| (info.raft.commit, Instant::now()));
         orders

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use planner::membership::mixed_tls::alike;
+use planner::membership::mixed_tls::agree_on_tls;
 use qdrant_api::{ApiKey, Client};
 
 use super::private_ports::{ClosedClientPorts, IsolatedPorts};
@@ -14,7 +14,7 @@ use crate::events;
 
 /// Allows a Qdrant with the `no-accidental-founder` patch to bootstrap a cluster from an empty disk. An unpatched
 /// Qdrant ignores the variable and needs no permission to bootstrap.
-pub(crate) const FOUNDER: &str = "QDRANT_FOUNDER";
+pub(crate) const BOOTSTRAP_VARIABLE: &str = "QDRANT_FOUNDER";
 
 /// The setting that lets Qdrant recover snapshots from URLs. A restore needs it, because Qdrant downloads the snapshots
 /// from the entrypoint.
@@ -26,7 +26,7 @@ pub(crate) enum Start<'a> {
     /// Bootstrap a new cluster as its first peer, from an empty disk.
     Bootstrap,
     /// Restart with the existing data and Raft state.
-    Own,
+    Restart,
     /// Join the cluster through another peer.
     Join { uri: &'a str },
     /// Reinitialize Raft with this peer as the only voter, keeping the data.
@@ -38,7 +38,7 @@ pub(crate) enum Start<'a> {
 impl<'a> Start<'a> {
     fn bootstrap(self) -> Option<&'a str> {
         match self {
-            Self::Bootstrap | Self::Own | Self::Reinit => None,
+            Self::Bootstrap | Self::Restart | Self::Reinit => None,
             Self::Join { uri } | Self::Rejoin { uri } => Some(uri),
         }
     }
@@ -65,7 +65,8 @@ impl Qdrant {
     pub(crate) async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
         let args = how.args(&self.start.uri);
         let bootstrap = how.bootstrap();
-        let unlike = bootstrap.filter(|uri| !self.mixes_tls() && !alike(uri, &self.start.uri));
+        let unlike =
+            bootstrap.filter(|uri| !self.mixes_tls() && !agree_on_tls(uri, &self.start.uri));
         if let Some(theirs) = unlike.or(bootstrap.and(self.unreachable.as_deref())) {
             let mixed = QdrantError::Mixed {
                 theirs: theirs.to_owned(),
@@ -101,7 +102,7 @@ impl Qdrant {
 
     /// Returns the environment for a start in mode `how`.
     pub(super) fn env(&self, how: Start<'_>) -> env::Variables {
-        let bootstraps = (how == Start::Bootstrap).then_some(FOUNDER);
+        let bootstraps = (how == Start::Bootstrap).then_some(BOOTSTRAP_VARIABLE);
         let restores = self.restoring.then_some(URL_RECOVERY);
         let allowed = bootstraps.into_iter().chain(restores);
         let mut env = self.start.env.clone();
@@ -148,7 +149,7 @@ impl Qdrant {
         let env = std::mem::take(&mut self.start.env);
         self.start.env.clone_from(&env);
         self.start.env.extend(overrides);
-        let started = self.start(Start::Own).await;
+        let started = self.start(Start::Restart).await;
         self.start.env = env;
         started
     }

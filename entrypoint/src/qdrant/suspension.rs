@@ -24,7 +24,7 @@ struct Inner {
 
 /// The number of process freezes detected so far, used to recognize a decision that predates the latest freeze.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wakes(u64);
+pub(crate) struct FreezeCount(u64);
 
 impl Default for Suspension {
     fn default() -> Self {
@@ -53,20 +53,20 @@ impl Suspension {
     }
 
     /// Waits until Qdrant is suspended.
-    pub(crate) async fn begins(&self) {
+    pub(crate) async fn until_suspended(&self) {
         let mut suspended = self.suspended.subscribe();
         // Waiting cannot fail, because `self` holds the channel's sender.
         let _gone = suspended.wait_for(|suspended| *suspended).await;
     }
 
     /// Returns the number of process freezes so far. Call this before reading the freeze durations for a decision, and
-    /// pass the result to [`Self::decided`].
-    pub(crate) fn wakes(&self) -> Wakes {
-        Wakes(self.inner().wakes)
+    /// pass the result to [`Self::apply_decision`].
+    pub(crate) fn freeze_count(&self) -> FreezeCount {
+        FreezeCount(self.inner().wakes)
     }
 
     /// Suspends Qdrant after this process was frozen, and invalidates any earlier decision to resume Qdrant.
-    pub(crate) fn woken(&self) {
+    pub(crate) fn suspend_after_freeze(&self) {
         let mut inner = self.inner();
         inner.wakes += 1;
         self.stop(
@@ -76,11 +76,11 @@ impl Suspension {
     }
 
     /// Suspends or resumes Qdrant. It resumes only if no freeze has occurred since `wakes` was read.
-    pub(crate) fn decided(&self, suspend: bool, wakes: Wakes) {
+    pub(crate) fn apply_decision(&self, suspend: bool, wakes: FreezeCount) {
         let inner = self.inner();
         if suspend {
             self.stop(&inner, "its peer may have been removed from the cluster");
-        } else if self.is_suspended() && wakes == Wakes(inner.wakes) {
+        } else if self.is_suspended() && wakes == FreezeCount(inner.wakes) {
             self.signal(&inner, Signal::SIGCONT);
             self.suspended.send_replace(false);
             tracing::info!(
@@ -142,23 +142,23 @@ mod tests {
         let pid = child.pid();
         let suspension = Suspension::default();
         suspension.of(Some(child.clone()));
-        let before = suspension.wakes();
-        suspension.woken();
+        let before = suspension.freeze_count();
+        suspension.suspend_after_freeze();
         assert!(suspension.is_suspended());
         becomes(pid, true).await;
         // A decision based on observations from before the freeze.
-        suspension.decided(false, before);
+        suspension.apply_decision(false, before);
         assert!(suspension.is_suspended());
         becomes(pid, true).await;
-        suspension.decided(true, suspension.wakes());
+        suspension.apply_decision(true, suspension.freeze_count());
         assert!(suspension.is_suspended());
-        suspension.decided(false, suspension.wakes());
+        suspension.apply_decision(false, suspension.freeze_count());
         assert!(!suspension.is_suspended());
         becomes(pid, false).await;
         child.kill();
         child.wait().await;
         suspension.of(None);
-        suspension.woken();
+        suspension.suspend_after_freeze();
         assert!(!suspension.is_suspended(), "there is no process to suspend");
     }
 }

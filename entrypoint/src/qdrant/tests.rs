@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use axum::http::StatusCode;
-use planner::observation::Child as ChildView;
+use planner::observation::QdrantProcess as ChildView;
 use planner::observed::Observed;
 
 use super::start::URL_RECOVERY;
@@ -20,13 +20,13 @@ async fn a_rejected_api_key_raises_an_alarm_until_it_is_no_longer_rejected() {
     ]);
     let config = Config::from_env(&env).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
-    let view = qdrant.ask(false, None).await;
+    let view = qdrant.query_state(false, None).await;
     assert!(matches!(&view, ChildView::Running(Observed::Unknown(why)) if why.contains("401")));
     let alarm = qdrant.alarm().unwrap();
     assert!(alarm.contains("rejects this task's API key"), "{alarm}");
     server.abort();
     assert!(server.await.unwrap_err().is_cancelled());
-    qdrant.ask(false, None).await;
+    qdrant.query_state(false, None).await;
     assert_eq!(qdrant.alarm(), None);
 }
 
@@ -36,10 +36,10 @@ fn a_restore_enables_url_recovery_regardless_of_the_users_setting() {
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let refused = (URL_RECOVERY.into(), "false".into());
     qdrant.start.env.push(refused.clone());
-    assert_eq!(qdrant.env(Start::Own).last(), Some(&refused));
+    assert_eq!(qdrant.env(Start::Restart).last(), Some(&refused));
     qdrant.expect_restore(true);
     let allowed = (URL_RECOVERY.into(), "true".into());
-    assert_eq!(qdrant.env(Start::Own).last(), Some(&allowed));
+    assert_eq!(qdrant.env(Start::Restart).last(), Some(&allowed));
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ fn only_reinit_and_rejoin_pass_the_reinit_flag() {
     let reinit = ["--reinit"];
     for (start, more) in [
         (Start::Bootstrap, vec![]),
-        (Start::Own, vec![]),
+        (Start::Restart, vec![]),
         (Start::Join { uri }, join.to_vec()),
         (Start::Reinit, reinit.to_vec()),
         (Start::Rejoin { uri }, [&join[..], &reinit].concat()),

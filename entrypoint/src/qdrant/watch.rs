@@ -67,7 +67,7 @@ pub(super) struct CommitProbe {
 }
 
 impl CommitProbe {
-    pub(super) fn poll(&mut self, client: &Client, wanted: bool) -> Option<bool> {
+    pub(super) fn poll(&mut self, client: &Client, desired: bool) -> Option<bool> {
         if let Some(task) = &mut self.running
             && task.is_finished()
         {
@@ -76,7 +76,7 @@ impl CommitProbe {
             let committed = futures::FutureExt::now_or_never(task).and_then(Result::ok)?;
             self.last = Some((committed, Instant::now()));
         }
-        if !wanted {
+        if !desired {
             if self.running.is_none() {
                 self.last = None;
             }

@@ -51,7 +51,7 @@ pub(crate) async fn carry_out(
         RepairAction::RecordLoss { shards, .. } => {
             // The view lists only the shards that are still lost, so this write removes recovered shards from the loss
             // record.
-            let all = view.losses.union(shards).cloned().collect();
+            let all = view.lost_shards.union(shards).cloned().collect();
             return Ok(metadata::LOSSES.write(client, &all).await?);
         }
         RepairAction::RemoveStoppingPeer { peer } => {
@@ -88,37 +88,37 @@ pub(crate) async fn carry_out(
                 )
                 .await
         }
-        RepairAction::Grant(grant) => {
+        RepairAction::Admit(grant) => {
             let orders = ControllerOrders {
-                grant: Some(grant.clone()),
+                admission: Some(grant.clone()),
                 ..view.service.orders.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
         RepairAction::Drain(leaving)
         | RepairAction::LetEcsStop(leaving)
-        | RepairAction::CallBack(leaving) => {
+        | RepairAction::RevokeRelease(leaving) => {
             let orders = ControllerOrders {
-                leaving: Some(leaving.clone()),
+                drain: Some(leaving.clone()),
                 ..view.service.orders.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
         RepairAction::EndDrain(_) => {
             let orders = ControllerOrders {
-                leaving: None,
+                drain: None,
                 ..view.service.orders.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
-        RepairAction::Withdraw(_) => {
+        RepairAction::WithdrawAdmission(_) => {
             let orders = ControllerOrders {
-                grant: None,
+                admission: None,
                 ..view.service.orders.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
-        RepairAction::RaiseFactor { collection, factor } => {
+        RepairAction::RaiseReplicationFactor { collection, factor } => {
             client
                 .set_replication_factor(&collection.0, *factor, APPLY_SECS)
                 .await
@@ -143,7 +143,7 @@ fn route(shard: ShardId, from: PeerId, to: PeerId) -> Route {
 
 fn method_for(view: &ClusterView, from: PeerId, to: PeerId) -> Option<TransferMethod> {
     match transfer_method(view, from, to) {
-        Planned::Usual => None,
+        Planned::Configured => None,
         Planned::StreamRecords => Some(TransferMethod::StreamRecords),
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 
 use crate::events;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// For each shard, a description of how its replicas differ.
 pub(super) type Differences = BTreeMap<ShardRef, String>;
@@ -18,7 +18,7 @@ pub(super) type Differences = BTreeMap<ShardRef, String>;
 /// The differences between replicas that the clock comparison and the content comparison have found.
 #[derive(Clone)]
 pub(crate) struct Findings {
-    pub(super) shared_status: channel::Sender<SharedStatus>,
+    pub(super) shared_state: channel::Sender<SharedState>,
     current: Arc<Mutex<Current>>,
 }
 
@@ -32,9 +32,9 @@ struct Current {
 }
 
 impl Findings {
-    pub(crate) fn new(shared_status: channel::Sender<SharedStatus>) -> Self {
+    pub(crate) fn new(shared_state: channel::Sender<SharedState>) -> Self {
         Self {
-            shared_status,
+            shared_state,
             current: Arc::default(),
         }
     }
@@ -67,8 +67,8 @@ impl Findings {
 
     /// Reports to the controller which replicas of a shard are missing data, or that all are equal.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
-        self.shared_status.send_if_modified(|shared_status| {
-            shared_status.signals.comparisons.push(shard, marks);
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.signals.comparisons.push(shard, marks);
             false
         });
     }
@@ -76,8 +76,8 @@ impl Findings {
     /// Makes the content comparison of a shard begin again, at once and ahead of other shards. What it has found equal
     /// so far no longer counts.
     pub(super) fn suspect(&self, shard: &ShardRef) {
-        self.shared_status.send_if_modified(|shared_status| {
-            shared_status.signals.comparisons.withdraw_equal(shard);
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.signals.comparisons.withdraw_equal(shard);
             false
         });
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -121,11 +121,11 @@ impl Findings {
             true => Value::Null,
             false => json!({ "suspect": suspect, "diverged": diverged }),
         };
-        self.shared_status.send_if_modified(|shared_status| {
-            let changed = shared_status.status.comparison.divergence != divergence;
+        self.shared_state.send_if_modified(|shared_state| {
+            let changed = shared_state.status.comparison.divergence != divergence;
             (
-                shared_status.status.comparison.divergence,
-                shared_status.status.comparison.diverged,
+                shared_state.status.comparison.divergence,
+                shared_state.status.comparison.diverged,
             ) = (divergence, diverged);
             changed
         });

@@ -6,7 +6,7 @@
 //! transfers that others started in other collections, may be up to ten seconds old. Every other change requires a
 //! fresh read of the whole cluster.
 
-use crate::runtime::cluster::settled_collections::FEW;
+use crate::runtime::cluster::settled_collections::MAX_READ_INDIVIDUALLY;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -25,16 +25,18 @@ pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
 
 impl Focus {
     /// Limits reads to the collections that `changes` affect. `collections` is the cluster's collection count.
-    pub(super) fn on(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
+    pub(super) fn limit_to(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
         let affected = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
-            (RepairAction::DropReplica { shard, .. }, Purpose::HolderDead | Purpose::Ending) => {
+            (RepairAction::DropReplica { shard, .. }, Purpose::HolderDead | Purpose::Stopping) => {
                 Some(shard.collection.clone())
             }
             _ => adds_replica(planned).cloned(),
         };
         let names: Option<_> = changes.iter().map(affected).collect();
         let since = self.0.take().map_or(now, |(_, since)| since);
-        self.0 = names.filter(|_| collections > FEW).zip(Some(since));
+        self.0 = names
+            .filter(|_| collections > MAX_READ_INDIVIDUALLY)
+            .zip(Some(since));
     }
 
     /// Ends the restriction on reads if it has expired or the controller is not `busy`. Returns whether it ended.
@@ -69,10 +71,10 @@ pub(super) fn is_stable(collection: &Collection, peers: &BTreeMap<PeerId, Peer>)
 #[cfg(test)]
 mod tests {
     use planner::names::{ShardId, ShardRef};
-    use planner::repair::liveness::{DeathWitness, Liveness};
+    use planner::repair::liveness::{DeathEvidence, Liveness};
 
-    use super::super::compare_copies::tests::leader_context;
     use super::*;
+    use crate::repair::compare_clocks::tests::leader_context;
     use crate::runtime::cluster::observe_cluster::tests::surveyed;
 
     fn shard() -> ShardRef {
@@ -105,11 +107,11 @@ mod tests {
             to,
         };
         for (change, focused) in [
-            (planned(relocate, Purpose::Leaving), true),
+            (planned(relocate, Purpose::Draining), true),
             (planned(drop(), Purpose::HolderDead), true),
-            (planned(drop(), Purpose::Ending), true),
-            (planned(drop(), Purpose::Leaving), false),
-            (planned(drop(), Purpose::OneTooMany), false),
+            (planned(drop(), Purpose::Stopping), true),
+            (planned(drop(), Purpose::Draining), false),
+            (planned(drop(), Purpose::ExtraReplica), false),
             (
                 planned(RepairAction::RemovePeer { peer: from }, Purpose::PeerDead),
                 false,
@@ -117,13 +119,13 @@ mod tests {
         ] {
             let (mut focus, changes) = (
                 Focus::default(),
-                [replicate(Purpose::OneLivingCopy), change],
+                [replicate(Purpose::OneLivingReplica), change],
             );
-            focus.on(&changes[..1], FEW, Instant::now());
+            focus.limit_to(&changes[..1], MAX_READ_INDIVIDUALLY, Instant::now());
             assert_eq!(focus.names(), None);
-            focus.on(&changes[..1], FEW + 1, Instant::now());
+            focus.limit_to(&changes[..1], MAX_READ_INDIVIDUALLY + 1, Instant::now());
             assert_eq!(focus.names(), Some(&["c".into()].into()));
-            focus.on(&changes, FEW + 1, Instant::now());
+            focus.limit_to(&changes, MAX_READ_INDIVIDUALLY + 1, Instant::now());
             assert_eq!(focus.names().is_some(), focused, "{}", changes[1]);
         }
     }
@@ -132,7 +134,7 @@ mod tests {
     fn a_collection_that_qdrant_may_change_is_not_stable() {
         let alive = leader_context().local_peer;
         let liveness = Liveness::Dead {
-            witnesses: [DeathWitness::NotInDns].into(),
+            witnesses: [DeathEvidence::NotInDns].into(),
             lasted: Duration::ZERO,
         };
         let dead = Peer {
@@ -163,11 +165,19 @@ mod tests {
     fn the_focus_ends_when_idle_and_further_replicas_do_not_extend_it() {
         let (mut focus, began) = (Focus::default(), Instant::now());
         for now in [began, began + MAX_DURATION] {
-            focus.on(&[replicate(Purpose::OneLivingCopy)], FEW + 1, now);
+            focus.limit_to(
+                &[replicate(Purpose::OneLivingReplica)],
+                MAX_READ_INDIVIDUALLY + 1,
+                now,
+            );
             assert!(!focus.should_end(now, true));
         }
         assert!(focus.should_end(began + MAX_DURATION + Duration::from_secs(1), true));
-        focus.on(&[replicate(Purpose::OneLivingCopy)], FEW + 1, began);
+        focus.limit_to(
+            &[replicate(Purpose::OneLivingReplica)],
+            MAX_READ_INDIVIDUALLY + 1,
+            began,
+        );
         assert!(focus.should_end(began, false));
         assert_eq!(focus.names(), None);
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.lineage");
+const KEY: MetadataKey<Vec<Entry>> = MetadataKey::unversioned("entrypoint.lineage");
 
 /// The lineages of all shards, and their record.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ impl LineageRecord {
                 for shard in shards.iter().copied() {
                     let collection = collection.clone();
                     let lineage = Lineage {
-                        families: entry.families.clone(),
-                        unknown: entry.unknown.clone(),
+                        copied_groups: entry.families.clone(),
+                        of_unknown_origin: entry.unknown.clone(),
                     };
                     lineages.insert(ShardRef { collection, shard }, lineage);
                 }
@@ -68,7 +68,7 @@ impl LineageRecord {
     }
 
     /// Accounts for a transfer, before it is requested.
-    pub(super) fn expect(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
+    pub(super) fn record_transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
         self.tracker.transfer(shard, from, to);
     }
 
@@ -86,8 +86,8 @@ impl LineageRecord {
             shards.push(name.shard);
         }
         let entries = grouped.into_iter().map(|(lineage, shards)| Entry {
-            families: lineage.families.clone(),
-            unknown: lineage.unknown.clone(),
+            families: lineage.copied_groups.clone(),
+            unknown: lineage.of_unknown_origin.clone(),
             shards,
         });
         KEY.update(client, &mut self.recorded, entries.collect())
@@ -115,7 +115,7 @@ mod tests {
         record.write(&client).await.unwrap();
         assert!(keys.lock().unwrap().is_empty(), "nothing has changed");
         for id in [0, 1] {
-            record.expect(&shard(id), PeerId(1), PeerId(3));
+            record.record_transfer(&shard(id), PeerId(1), PeerId(3));
         }
         record.write(&client).await.unwrap();
         let stored = json!([{"families": [[1, 3]], "unknown": [], "shards": {"c": [0, 1]}}]);
@@ -127,9 +127,9 @@ mod tests {
             (shard(0), [(PeerId(1), None)].into()),
             (shard(1), ComparedReplicas::new()),
         ];
-        let mut unread = view(Observed::Unknown("it hangs".to_owned()));
-        next.observe(&found.into(), &unread);
-        next.mark(&mut unread);
-        assert!(unread.service.lineages.keys().eq([&shard(1)]));
+        let mut unreadable = view(Observed::Unknown("it hangs".to_owned()));
+        next.observe(&found.into(), &unreadable);
+        next.mark(&mut unreadable);
+        assert!(unreadable.service.lineages.keys().eq([&shard(1)]));
     }
 }

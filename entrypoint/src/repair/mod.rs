@@ -5,9 +5,9 @@
 //! is fresh.
 
 mod act;
-mod compare_copies;
+mod compare_clocks;
 pub(crate) mod content;
-mod extra_copies;
+mod extra_replicas;
 mod findings;
 mod focus;
 mod lineage;
@@ -27,12 +27,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use planner::alarms::Raised;
+use planner::alarms::ActiveAlarm;
 use planner::ids::{PeerId, TaskId};
 use planner::names::CollectionName;
 use planner::observed::Observed;
+use planner::repair::alarms::RepairAlarms;
 use planner::repair::cluster_view::{ClusterView, Collection, Peer};
-use planner::repair::concerns::Concerns;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
@@ -41,17 +41,17 @@ use qdrant_api::Client;
 
 use crate::config::RepairMode;
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::platform::discovery::Prober;
 use crate::qdrant::probe_commit;
 use crate::runtime::cluster::PlannedCluster;
-use crate::runtime::cluster::{count_copies, observe_cluster};
+use crate::runtime::cluster::{count_replicas, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::signals::ControllerSignals;
 use crate::runtime::status::ControllerStatus;
 
-pub(crate) use self::compare_copies::Comparer;
-use self::extra_copies::Extra;
+pub(crate) use self::compare_clocks::ClockComparer;
+use self::extra_replicas::ExtraReplicaRecord;
 pub(crate) use self::findings::Findings;
 use self::focus::Focus;
 use self::lineage::LineageRecord;
@@ -59,9 +59,9 @@ pub(crate) use self::peer_liveness::{PeerObservations, PeerWatch};
 use self::shard_sizes::Sizes;
 pub(crate) use self::stale_records::StaleRecordRemover;
 use self::user_recoveries::UserRecoveries;
-use crate::runtime::cluster::clocks::Timers;
-use crate::runtime::cluster::incomplete_copies::Incomplete;
-use crate::runtime::cluster::observe_cluster::SurveyError;
+use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
+use crate::runtime::cluster::observe_cluster::ClusterReadError;
+use crate::runtime::cluster::timers::Timers;
 
 /// The delay between iterations while one of the controller's changes is in progress.
 const BUSY: Duration = Duration::from_millis(200);
@@ -78,12 +78,12 @@ pub(crate) struct Controller {
     findings: Findings,
     leadership: Leadership,
     memory: ControllerMemory,
-    concerns: Concerns,
+    concerns: RepairAlarms,
     timers: Timers,
     /// The replicas that are missing data, loaded from the cluster metadata at the start of each term.
-    incomplete: Option<Incomplete>,
+    incomplete: Option<IncompleteReplicaRecord>,
     /// The counts of extra replicas, loaded from the cluster metadata at the start of each term.
-    extra: Option<Extra>,
+    extra: Option<ExtraReplicaRecord>,
     /// Which replicas were copied from each other, loaded from the cluster metadata at the start of each term.
     lineage: Option<LineageRecord>,
     sizes: Sizes,
@@ -113,7 +113,7 @@ impl Controller {
             findings,
             leadership,
             memory: ControllerMemory::default(),
-            concerns: Concerns::default(),
+            concerns: RepairAlarms::default(),
             timers: Timers::default(),
             incomplete: None,
             extra: None,
@@ -151,7 +151,7 @@ impl Controller {
         if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
             extra.interrupted();
         }
-        let surveyed = self.survey(context, step, false).await;
+        let surveyed = self.read_cluster(context, step, false).await;
         let surveyed = match surveyed {
             Ok((view, timers)) => self
                 .add_tracked_state(view)
@@ -169,13 +169,18 @@ impl Controller {
             Err(error) => {
                 self.last.get_or_insert(now);
                 let before = self.last_failed.replace(now).unwrap_or(now);
-                self.concerns.blind(now - before);
-                self.show(shown_plan::blind(&chain(&error)), false, false, None);
+                self.concerns.observe_unreadable(now - before);
+                self.show(
+                    shown_plan::when_cluster_unreadable(&error_chain(&error)),
+                    false,
+                    false,
+                    None,
+                );
                 return None;
             }
         };
         self.log_peer_changes(&view);
-        view.service.recovery_first = context.restoring && !self.moves_before_loads();
+        view.service.defers_rebalancing = context.restoring && !self.moves_before_loads();
         self.memory.observe(&self.settings, step, &view);
         let plan = match self.plan_more_transfers(&mut view) {
             Some(plan) => plan,
@@ -189,11 +194,11 @@ impl Controller {
         let plans: Vec<&RepairPlan> = [&plan].into_iter().chain(&orders).collect();
         self.concerns
             .observe(&self.settings, step, &view, &self.memory, &plans);
-        let collections = view.known().count();
+        let collections = view.readable_collections().count();
         self.publish_plan(&plan, view);
         self.findings
-            .shared_status
-            .send_modify(|shared_status| shared_status.status.details.unready = unready);
+            .shared_state
+            .send_modify(|shared_state| shared_state.status.details.task_allowed_unready = unready);
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
             // Poll faster only during the controller's own transfers, so that the next one starts promptly.
@@ -201,7 +206,7 @@ impl Controller {
             let busy = self.memory.is_busy() || self.focus.names().is_some();
             return busy.then(|| self.busy_delay());
         }
-        self.focus.on(&plan.actions, collections, now);
+        self.focus.limit_to(&plan.actions, collections, now);
         self.act(&plan.actions, leadership).await;
         let mut actions = plan.actions.iter().map(|planned| &planned.action);
         Some(match actions.any(|action| action.transfer().is_some()) {
@@ -219,12 +224,12 @@ impl Controller {
         let mut plan = repair::plan_repairs(&self.settings, &self.memory, view);
         if plan.withheld.is_some() && self.mode == RepairMode::Act {
             // Only a test write proves that Raft can commit. Make one only when an action depends on the result.
-            view.commits = self.probe().await;
+            view.can_commit = self.probe().await;
             plan = repair::plan_repairs(&self.settings, &self.memory, view);
             if plan
                 .actions
                 .iter()
-                .any(|planned| !planned.action.is_order())
+                .any(|planned| !planned.action.is_admission_or_drain())
             {
                 self.recoveries.observe(&self.client, view).await;
                 self.recoveries.mark(view);
@@ -238,44 +243,47 @@ impl Controller {
     /// at most one heartbeat old. That query makes every node describe every collection, which costs more than a small
     /// transfer. Returns `None` if the plan needs new ones.
     fn plan_more_transfers(&self, view: &mut ClusterView) -> Option<RepairPlan> {
-        let covered = |name| self.recoveries.covers(name, self.settings.fresh);
+        let covered = |name| self.recoveries.covers(name, self.settings.max_view_age);
         if !self.focus.names()?.iter().all(covered) {
             return None;
         }
         // The query for recoveries only ever follows a committed test write.
-        let unchecked = std::mem::replace(&mut view.commits, Observed::Known(true));
+        let unchecked = std::mem::replace(&mut view.can_commit, Observed::Known(true));
         self.recoveries.mark(view);
         let plan = repair::plan_repairs(&self.settings, &self.memory, view);
         let mut added = plan.actions.iter().map(focus::adds_replica);
-        if added
-            .all(|name| name.is_some_and(|name| self.recoveries.covers(name, self.settings.fresh)))
-        {
+        if added.all(|name| {
+            name.is_some_and(|name| self.recoveries.covers(name, self.settings.max_view_age))
+        }) {
             return Some(plan);
         }
-        view.commits = unchecked;
+        view.can_commit = unchecked;
         None
     }
 
     /// Reads the cluster. A `recheck` directly follows this iteration's read, so under a focus it reads only the
     /// collections that are about to change.
-    async fn survey(
+    async fn read_cluster(
         &self,
         context: &LeaderContext,
         step: Duration,
         recheck: bool,
-    ) -> Result<(ClusterView, Timers), SurveyError> {
+    ) -> Result<(ClusterView, Timers), ClusterReadError> {
         // The decision to replace a hung task is not rechecked later, so read all collections while a peer is hung.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
         // Also read all collections while any replica is incomplete: Qdrant may start a transfer from that replica on
         // its own.
-        let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
+        let complete = self
+            .incomplete
+            .as_ref()
+            .is_none_or(IncompleteReplicaRecord::is_empty);
         let focus = self.focus.names();
         let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
         let reuse = |name: &CollectionName, collection: &Collection| {
             focus.is_some_and(|names| !names.contains(name))
                 && (recheck || focus::is_stable(collection, &context.peers))
         };
-        observe_cluster::survey_of(&self.client, context, &self.timers, step, &reuse).await
+        observe_cluster::read_cluster_with(&self.client, context, &self.timers, step, &reuse).await
     }
 
     /// Returns the task that may report itself as not ready because its Qdrant is hung.
@@ -284,8 +292,8 @@ impl Controller {
             return None;
         }
         repair::hung_task(&self.settings, view)?;
-        if view.commits != Observed::Known(true) {
-            view.commits = self.probe().await;
+        if view.can_commit != Observed::Known(true) {
+            view.can_commit = self.probe().await;
         }
         repair::may_be_unready(&self.settings, view)
     }
@@ -296,7 +304,7 @@ impl Controller {
         if plan.withheld.is_none() {
             return plan;
         }
-        view.commits = self.probe().await;
+        view.can_commit = self.probe().await;
         repair::plan_permissions(&self.settings, &self.memory, view)
     }
 
@@ -305,16 +313,14 @@ impl Controller {
     async fn add_tracked_state(
         &mut self,
         mut view: ClusterView,
-    ) -> Result<ClusterView, SurveyError> {
+    ) -> Result<ClusterView, ClusterReadError> {
         self.exclude_restoring(&mut view);
         self.mark_backup(&mut view);
         let mut found = BTreeMap::new();
-        self.findings
-            .shared_status
-            .send_if_modified(|shared_status| {
-                found = shared_status.signals.comparisons.drain();
-                false
-            });
+        self.findings.shared_state.send_if_modified(|shared_state| {
+            found = shared_state.signals.comparisons.drain();
+            false
+        });
         let mut lineage = match self.lineage.take() {
             Some(known) => known,
             None => LineageRecord::read(&self.client).await?,
@@ -324,29 +330,41 @@ impl Controller {
         }
         if let Err(error) = lineage.write(&self.client).await {
             let what = "Failed to record which replicas were copied";
-            tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "{what}: {}",
+                error_chain(&error)
+            );
         }
         lineage.mark(&mut view);
         self.lineage = Some(lineage);
         let mut incomplete = match self.incomplete.take() {
             Some(known) => known,
-            None => Incomplete::read(&self.client).await?,
+            None => IncompleteReplicaRecord::read(&self.client).await?,
         };
         incomplete.observe(&found, &view);
         if let Err(error) = incomplete.write(&self.client).await {
             let what = "Failed to record the incomplete replicas";
-            tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "{what}: {}",
+                error_chain(&error)
+            );
         }
         incomplete.mark(&mut view);
         self.incomplete = Some(incomplete);
         let mut extra = match self.extra.take() {
             Some(known) => known,
-            None => Extra::read(&self.client).await?,
+            None => ExtraReplicaRecord::read(&self.client).await?,
         };
         extra.observe(&found, &mut view);
         if let Err(error) = extra.write(&self.client).await {
             let what = "Failed to record the extra replicas";
-            tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "{what}: {}",
+                error_chain(&error)
+            );
         }
         self.extra = Some(extra);
         self.sizes.observe(&self.client, &mut view).await;
@@ -354,22 +372,22 @@ impl Controller {
     }
 
     fn exclude_restoring(&self, view: &mut ClusterView) {
-        let shared_status = self.findings.shared_status.borrow();
-        for name in &shared_status.signals.restore.loading {
+        let shared_state = self.findings.shared_state.borrow();
+        for name in &shared_state.signals.restore.loading {
             view.mark_restoring(name);
         }
     }
 
     fn moves_before_loads(&self) -> bool {
-        let shared_status = self.findings.shared_status.borrow();
-        shared_status.signals.restore.allows_moves
+        let shared_state = self.findings.shared_state.borrow();
+        shared_state.signals.restore.allows_moves
     }
 
     /// Records in `view` whether a backup depends on the current replicas.
     fn mark_backup(&self, view: &mut ClusterView) {
         view.service.backing_up = self
             .findings
-            .shared_status
+            .shared_state
             .borrow()
             .signals
             .backup
@@ -379,7 +397,7 @@ impl Controller {
     async fn probe(&self) -> Observed<bool> {
         match probe_commit(&self.client).await {
             Ok(()) => Observed::Known(true),
-            Err(error) => Observed::Unknown(chain(&error)),
+            Err(error) => Observed::Unknown(error_chain(&error)),
         }
     }
 
@@ -421,8 +439,8 @@ impl Controller {
     }
 
     fn publish_plan(&mut self, plan: &RepairPlan, view: ClusterView) {
-        let page = shown_plan::of(plan, &view.service, self.mode);
-        let summary = shown_plan::gist(plan);
+        let page = shown_plan::render(plan, &view.service, self.mode);
+        let summary = shown_plan::log_summary(plan);
         if summary != self.last_logged {
             let with_plan =
                 !shown_plan::is_routine(plan) || tracing::enabled!(tracing::Level::DEBUG);
@@ -434,7 +452,7 @@ impl Controller {
             self.last_logged = summary;
         }
         let cluster = PlannedCluster {
-            replicas: count_copies::count(&view),
+            replicas: count_replicas::count(&view),
             view,
             report: plan.report.clone(),
             at: Timestamp::now(),
@@ -454,21 +472,21 @@ impl Controller {
     ) {
         let concerns = self.concerns.alarms(&self.settings);
         let cluster = cluster.map(Arc::new);
-        self.findings.shared_status.send_modify(|shared_status| {
-            shared_status.signals.controller = ControllerSignals {
+        self.findings.shared_state.send_modify(|shared_state| {
+            shared_state.signals.controller = ControllerSignals {
                 planned_at: Some(Instant::now()),
                 is_idle: idle,
                 is_fully_replicated: complete,
                 cluster: cluster.clone(),
             };
-            shared_status.status.controller.plan = page;
-            shared_status.status.controller.complete = complete;
-            shared_status.status.details.unready = None;
-            shared_status.status.controller.concerns = concerns
+            shared_state.status.controller.plan = page;
+            shared_state.status.controller.is_fully_replicated = complete;
+            shared_state.status.details.task_allowed_unready = None;
+            shared_state.status.controller.alarms = concerns
                 .iter()
-                .map(|concern| Raised::new(concern.name(), concern))
+                .map(|concern| ActiveAlarm::new(concern.name(), concern))
                 .collect();
-            shared_status.status.controller.record_view(cluster);
+            shared_state.status.controller.record_view(cluster);
         });
     }
 }
@@ -485,14 +503,14 @@ impl LeaderJob for Controller {
     }
 
     fn end(&mut self) {
-        self.findings.shared_status.send_modify(|shared_status| {
-            shared_status.status.controller = ControllerStatus {
-                plan: shown_plan::of_former_leader(),
+        self.findings.shared_state.send_modify(|shared_state| {
+            shared_state.status.controller = ControllerStatus {
+                plan: shown_plan::after_leadership_lost(),
                 ..ControllerStatus::default()
             };
-            shared_status.status.details.unready = None;
-            shared_status.signals.controller = ControllerSignals::default();
-            shared_status.signals.comparisons.drain();
+            shared_state.status.details.task_allowed_unready = None;
+            shared_state.signals.controller = ControllerSignals::default();
+            shared_state.signals.comparisons.drain();
         });
     }
 }

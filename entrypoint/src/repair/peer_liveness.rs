@@ -10,7 +10,9 @@ use planner::observation::{Dns, Observation, Probe};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeReport, NodeState};
 use planner::repair::cluster_view::Peer;
-use planner::repair::liveness_tracker::{DnsListing, LivenessTracker, PeerAnswer, PeerObservation};
+use planner::repair::liveness_tracker::{
+    DnsListing, LivenessTracker, PeerObservation, ProbeResult,
+};
 use planner::repair::settings::ControllerSettings;
 use planner::settings::DNS_LIMIT;
 use qdrant_api::ClusterInfo;
@@ -40,12 +42,12 @@ struct Known {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerObservations<'a> {
     /// The time since the previous iteration; `None` if this process was frozen in between.
-    pub step: Option<Duration>,
+    pub elapsed: Option<Duration>,
     /// The local task's generation.
     pub generation: &'a GenerationId,
     /// The local Qdrant's cluster status, which lists the peers.
-    pub listed: &'a ClusterInfo,
-    pub seen: &'a Observation,
+    pub cluster_info: &'a ClusterInfo,
+    pub observation: &'a Observation,
     /// Whether this iteration read the member records from the store.
     pub heartbeats: bool,
 }
@@ -63,9 +65,9 @@ impl PeerWatch {
 
     /// Processes one iteration's observations, and returns all Raft peers except the local one.
     pub(crate) fn observe(&mut self, look: PeerObservations<'_>) -> BTreeMap<PeerId, Peer> {
-        let us = PeerId(look.listed.peer_id);
+        let us = PeerId(look.cluster_info.peer_id);
         let mut uris: BTreeMap<PeerId, String> = BTreeMap::new();
-        for (id, uri) in &look.listed.peers {
+        for (id, uri) in &look.cluster_info.peers {
             if PeerId(*id) != us {
                 let uri = uri.address().unwrap_or_default().to_owned();
                 uris.insert(PeerId(*id), uri);
@@ -75,7 +77,7 @@ impl PeerWatch {
             .iter()
             .map(|(peer, uri)| (*peer, observe_peer(&look, *peer, host_of(uri))))
             .collect();
-        for report in reports(look.seen) {
+        for report in reports(look.observation) {
             if let Some(peer) = report.peer_id
                 && uris.contains_key(&peer)
             {
@@ -93,10 +95,10 @@ impl PeerWatch {
         self.known.retain(|peer, _| uris.contains_key(peer));
         self.heard = observations
             .iter()
-            .filter(|(_, seen)| seen.pid1 == PeerAnswer::Answers)
+            .filter(|(_, seen)| seen.entrypoint == ProbeResult::Responds)
             .map(|(peer, _)| *peer)
             .collect();
-        let step = look.step.filter(|_| !std::mem::take(&mut self.blind));
+        let step = look.elapsed.filter(|_| !std::mem::take(&mut self.blind));
         self.tracker.observe(&self.settings, step, &observations);
         uris.into_iter()
             .map(|(peer, uri)| (peer, self.peer(peer, uri)))
@@ -104,7 +106,7 @@ impl PeerWatch {
     }
 
     /// Records an iteration in which the peers could not be observed, which interrupts the liveness timers.
-    pub(crate) fn blind(&mut self) {
+    pub(crate) fn interrupt(&mut self) {
         self.heard.clear();
         self.blind = true;
     }
@@ -115,7 +117,7 @@ impl PeerWatch {
     }
 
     /// Returns the peers that responded to the last probe.
-    pub(crate) fn hears(&self) -> BTreeSet<PeerId> {
+    pub(crate) fn reachable_peers(&self) -> BTreeSet<PeerId> {
         self.heard.clone()
     }
 
@@ -126,7 +128,7 @@ impl PeerWatch {
             // Assume that an unprobed peer is a voter: it is the safer guess.
             voter: known.as_ref().is_none_or(|known| known.voter),
             uri,
-            leaving: false,
+            draining: false,
             task: known.as_ref().map(|known| known.task.clone()),
             zone: known.as_ref().and_then(|known| known.zone.clone()),
             details: known.map(|known| known.details).unwrap_or_default(),
@@ -134,8 +136,8 @@ impl PeerWatch {
     }
 }
 
-fn reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
-    seen.peers.values().filter_map(|probe| match probe {
+fn reports(observation: &Observation) -> impl Iterator<Item = &NodeReport> {
+    observation.peers.values().filter_map(|probe| match probe {
         Probe::Task { report, .. } => Some(report.as_ref()),
         _ => None,
     })
@@ -146,11 +148,11 @@ fn observe_peer(
     peer: PeerId,
     address: Option<IpAddr>,
 ) -> PeerObservation {
-    let (qdrant, pid1, address_taken) = probe_result(look.seen, peer, address);
+    let (qdrant, entrypoint, address_taken) = probe_result(look.observation, peer, address);
     PeerObservation {
         qdrant,
-        pid1,
-        heartbeat: match (&look.seen.store, look.heartbeats) {
+        entrypoint,
+        heartbeat: match (&look.observation.store, look.heartbeats) {
             (Observed::Known(store), true) => {
                 let record = store.members.values().find(|m| m.peer_id == Some(peer));
                 Observed::Known(record.map(|record| record.heartbeat))
@@ -160,8 +162,8 @@ fn observe_peer(
             }
             (Observed::Unknown(why), _) => Observed::Unknown(why.clone()),
         },
-        dns: match (&look.seen.dns, address) {
-            (Dns::Arrived(listed), Some(address)) => Observed::Known(match listed {
+        dns: match (&look.observation.dns, address) {
+            (Dns::Resolved(listed), Some(address)) => Observed::Known(match listed {
                 listed if listed.contains(&address) => DnsListing::Listed,
                 listed => DnsListing::Absent {
                     complete: listed.len() < DNS_LIMIT,
@@ -173,47 +175,47 @@ fn observe_peer(
             ),
         },
         address_taken,
-        heard_by: reports(look.seen)
+        reachable_from: reports(look.observation)
             .filter(|report| report.state == NodeState::Member)
             .filter(|report| report.generation.as_ref() == Some(look.generation))
-            .filter(|report| report.hears.contains(&peer))
+            .filter(|report| report.reachable_peers.contains(&peer))
             .find_map(|report| report.peer_id.filter(|witness| *witness != peer)),
     }
 }
 
 /// Returns how the peer's Qdrant and its entrypoint responded, and whether another task has taken its address.
 fn probe_result(
-    seen: &Observation,
+    observation: &Observation,
     peer: PeerId,
     address: Option<IpAddr>,
-) -> (PeerAnswer, PeerAnswer, Observed<bool>) {
-    let both = |answer: fn(String) -> PeerAnswer, why: &str| {
+) -> (ProbeResult, ProbeResult, Observed<bool>) {
+    let both = |answer: fn(String) -> ProbeResult, why: &str| {
         let answer = answer(why.to_owned());
         (answer.clone(), answer, Observed::Unknown(why.to_owned()))
     };
-    let unclear = |why| both(PeerAnswer::NotProbed, why);
+    let unclear = |why| both(ProbeResult::NotProbed, why);
     let Some(address) = address else {
         return unclear("Qdrant does not list an address for the peer yet");
     };
-    match seen.peers.get(&address) {
+    match observation.peers.get(&address) {
         None => unclear("the peer was not probed"),
         Some(Probe::NotProbed(why)) => unclear(why),
-        Some(Probe::Inconclusive(why)) => both(PeerAnswer::Unreadable, why),
+        Some(Probe::Inconclusive(why)) => both(ProbeResult::Unreadable, why),
         Some(Probe::Unreachable) => (
-            PeerAnswer::Unreachable,
-            PeerAnswer::Unreachable,
+            ProbeResult::Unreachable,
+            ProbeResult::Unreachable,
             Observed::Known(false),
         ),
         Some(Probe::Task { report, .. }) if report.peer_id == Some(peer) => {
-            let qdrant = match report.serves {
-                true => PeerAnswer::Answers,
-                false => PeerAnswer::Unreachable,
+            let qdrant = match report.is_serving {
+                true => ProbeResult::Responds,
+                false => ProbeResult::Unreachable,
             };
-            (qdrant, PeerAnswer::Answers, Observed::Known(false))
+            (qdrant, ProbeResult::Responds, Observed::Known(false))
         }
         Some(Probe::Task { .. }) => (
-            PeerAnswer::Unreachable,
-            PeerAnswer::Unreachable,
+            ProbeResult::Unreachable,
+            ProbeResult::Unreachable,
             Observed::Known(true),
         ),
     }

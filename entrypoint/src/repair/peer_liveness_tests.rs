@@ -1,9 +1,9 @@
 use planner::repair::liveness::Liveness;
 use std::collections::BTreeSet;
 
-use planner::observation::{Child, Disk, Store};
+use planner::observation::{Disk, QdrantProcess, Store};
 use planner::records::{FORMAT, MemberRecord};
-use planner::repair::liveness::{DeathWitness, UnsureReason};
+use planner::repair::liveness::{DeathEvidence, UnsureReason};
 
 use super::*;
 
@@ -51,15 +51,15 @@ fn report(n: u8) -> NodeReport {
         generation: Some(generation()),
         quarantined: false,
         uri: format!("http://10.0.0.{n}:6335"),
-        leads: false,
+        is_leader: false,
         verified: true,
         peers: BTreeSet::new(),
         peer_id: Some(PeerId(n.into())),
-        serves: true,
+        is_serving: true,
         zone: Some(format!("zone-{n}")),
-        hears: BTreeSet::new(),
-        complete: false,
-        backup: None,
+        reachable_peers: BTreeSet::new(),
+        is_fully_replicated: false,
+        running_backup: None,
         details: NodeDetails::default(),
     }
 }
@@ -95,9 +95,9 @@ fn healthy() -> Observation {
             members: members.collect(),
             ..Store::default()
         }),
-        dns: Dns::Arrived((1..=3).map(address).collect()),
+        dns: Dns::Resolved((1..=3).map(address).collect()),
         peers: (2..=3).map(|n| (address(n), task(report(n)))).collect(),
-        child: Child::Stopped,
+        qdrant_process: QdrantProcess::Stopped,
         crash_loop: None,
     }
 }
@@ -121,10 +121,10 @@ impl Fixture {
 
     fn look(&mut self) -> BTreeMap<PeerId, Peer> {
         self.watch.observe(PeerObservations {
-            step: Some(STEP),
+            elapsed: Some(STEP),
             generation: &generation(),
-            listed: &listed(),
-            seen: &self.seen,
+            cluster_info: &listed(),
+            observation: &self.seen,
             heartbeats: self.heartbeats,
         })
     }
@@ -139,7 +139,7 @@ impl Fixture {
     }
 }
 
-fn witnesses(peer: &Peer) -> BTreeSet<DeathWitness> {
+fn witnesses(peer: &Peer) -> BTreeSet<DeathEvidence> {
     match &peer.liveness {
         Liveness::Dead { witnesses, .. } => witnesses.clone(),
         other => panic!("{other:?}"),
@@ -161,7 +161,7 @@ fn a_responding_peer_is_alive_and_reports_its_zone() {
     assert_eq!(peer.zone, Some("zone-3".into()));
     assert!(peer.voter);
     assert_eq!(
-        fixture.watch.hears(),
+        fixture.watch.reachable_peers(),
         [PeerId(2), PeerId(3)].into_iter().collect()
     );
     assert!(
@@ -175,9 +175,9 @@ fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
     let mut fixture = Fixture::new();
     fixture.seen.peers.insert(address(3), Probe::Unreachable);
     let peer = fixture.wait();
-    assert_eq!(witnesses(&peer), [DeathWitness::HeartbeatStopped].into());
+    assert_eq!(witnesses(&peer), [DeathEvidence::HeartbeatStopped].into());
     assert_eq!(peer.zone, Some("zone-3".into()));
-    assert_eq!(fixture.watch.hears(), [PeerId(2)].into());
+    assert_eq!(fixture.watch.reachable_peers(), [PeerId(2)].into());
 }
 
 #[test]
@@ -185,13 +185,13 @@ fn unread_heartbeats_are_not_evidence_of_death() {
     let mut fixture = Fixture::new();
     fixture.seen.peers.insert(address(3), Probe::Unreachable);
     fixture.heartbeats = false;
-    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
+    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoEvidence);
     fixture.seen.store = Observed::Unknown("it hangs".to_owned());
     fixture.heartbeats = true;
-    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
+    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoEvidence);
     // Absence from DNS alone proves that an unreachable peer is dead.
-    fixture.seen.dns = Dns::Arrived((1..=2).map(address).collect());
-    assert_eq!(witnesses(&fixture.wait()), [DeathWitness::NotInDns].into());
+    fixture.seen.dns = Dns::Resolved((1..=2).map(address).collect());
+    assert_eq!(witnesses(&fixture.wait()), [DeathEvidence::NotInDns].into());
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
     );
     assert_eq!(
         witnesses(&fixture.wait()),
-        [DeathWitness::AddressTaken].into()
+        [DeathEvidence::AddressTaken].into()
     );
     let stranger = Probe::Inconclusive("it refuses our API key".to_owned());
     fixture.seen.peers.insert(address(3), stranger);
@@ -220,12 +220,12 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
     fixture.seen.peers.insert(address(3), failed);
     assert!(matches!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::CouldNotAsk(_)
+        UnsureReason::NotProbed(_)
     ));
     fixture.seen.peers.remove(&address(3));
     assert!(matches!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::CouldNotAsk(_)
+        UnsureReason::NotProbed(_)
     ));
 }
 
@@ -234,11 +234,11 @@ fn a_peer_that_another_member_can_reach_is_not_dead() {
     let mut fixture = Fixture::new();
     fixture.seen.peers.insert(address(3), Probe::Unreachable);
     let mut witness = report(2);
-    witness.hears = [PeerId(3)].into();
+    witness.reachable_peers = [PeerId(3)].into();
     fixture.seen.peers.insert(address(2), task(witness.clone()));
     assert_eq!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::HeardBy(PeerId(2))
+        UnsureReason::ReachableFrom(PeerId(2))
     );
     // A member of another generation does not count as a witness of the peer's death.
     witness.generation = None;
@@ -250,7 +250,7 @@ fn a_peer_that_another_member_can_reach_is_not_dead() {
 fn a_hung_qdrant_with_a_responding_entrypoint_is_not_dead() {
     let mut fixture = Fixture::new();
     let mut hung = report(3);
-    hung.serves = false;
+    hung.is_serving = false;
     fixture.seen.peers.insert(address(3), task(hung));
     assert!(matches!(fixture.wait().liveness, Liveness::Hung { .. }));
 }

@@ -11,7 +11,7 @@ use planner::repair::{PlannedAction, guard};
 use super::Controller;
 use super::act;
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::{LeaderContext, Leadership};
 
@@ -21,7 +21,9 @@ const BATCH_SIZE: usize = 16;
 impl Controller {
     /// Reads the cluster again, then executes the changes whose preconditions still hold.
     pub(super) async fn act(&mut self, changes: &[PlannedAction], leadership: &Leadership) {
-        let destructive = changes.iter().any(|planned| planned.action.is_final());
+        let destructive = changes
+            .iter()
+            .any(|planned| planned.action.is_irreversible());
         // Record the copies first, because another task may be the leader by the time a transfer finishes.
         let transfers = changes.iter().filter_map(|it| it.action.transfer());
         let transfers: Vec<_> = transfers.collect();
@@ -29,23 +31,27 @@ impl Controller {
             && !transfers.is_empty()
         {
             for (shard, from, to) in transfers {
-                lineage.expect(shard, from, to);
+                lineage.record_transfer(shard, from, to);
                 self.findings.suspect(shard);
             }
             if let Err(error) = lineage.write(&self.client).await {
                 let what = "Skipping transfers, because their sources cannot be recorded";
-                tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+                tracing::warn!(
+                    event = events::REPAIR_FAILED,
+                    "{what}: {}",
+                    error_chain(&error)
+                );
                 return;
             }
         }
         let Some(context) = self.newest(destructive, leadership).await else {
             return;
         };
-        let fresh = self.survey(&context, Duration::ZERO, true).await;
+        let fresh = self.read_cluster(&context, Duration::ZERO, true).await;
         let mut view = match fresh {
             Ok((view, _)) => view,
             Err(error) => {
-                let why = chain(&error);
+                let why = error_chain(&error);
                 for PlannedAction { action, .. } in changes {
                     tracing::info!(
                         event = events::REPAIR_REFUSED,
@@ -56,7 +62,10 @@ impl Controller {
             }
         };
         self.exclude_restoring(&mut view);
-        if changes.iter().any(|planned| !planned.action.is_order()) {
+        if changes
+            .iter()
+            .any(|planned| !planned.action.is_admission_or_drain())
+        {
             self.recoveries.mark(&mut view);
         }
         if let Some(incomplete) = &self.incomplete {
@@ -74,7 +83,7 @@ impl Controller {
         }
         self.sizes.mark(&mut view);
         // A test write has committed: in this iteration, or within a heartbeat if the changes only add replicas.
-        view.commits = Observed::Known(true);
+        view.can_commit = Observed::Known(true);
         self.carry_out(changes, view, destructive, leadership).await;
     }
 
@@ -98,7 +107,7 @@ impl Controller {
                 <= if first {
                     context.fresh_for
                 } else {
-                    self.settings.fresh
+                    self.settings.max_view_age
                 }
         {
             observe_cluster::add_peers(&mut view, &context);
@@ -113,7 +122,7 @@ impl Controller {
                 let action = &planned.action;
                 match guard::may_act(&self.settings, &after, action) {
                     Ok(()) => {
-                        after.assume(action);
+                        after.apply_planned(action);
                         permitted.push(planned.clone());
                     }
                     Err(why) => tracing::info!(
@@ -123,13 +132,13 @@ impl Controller {
                 }
             }
             let (client, view) = (&self.client, &view);
-            let asked = permitted.into_iter().map(|planned| async move {
+            let requested = permitted.into_iter().map(|planned| async move {
                 let done = act::carry_out(client, &planned.action, view).await;
                 (planned, done)
             });
-            let asked = join_all(asked).await;
-            let refused = asked.iter().any(|(_, done)| done.is_err());
-            for (planned, done) in asked {
+            let requested = join_all(requested).await;
+            let refused = requested.iter().any(|(_, done)| done.is_err());
+            for (planned, done) in requested {
                 self.record_result(&planned, done, view);
             }
             if destructive && refused {
@@ -149,24 +158,24 @@ impl Controller {
         let action = &planned.action;
         // Count a failed replica drop too: Qdrant may still apply it, and a second drop would remove too many replicas.
         if let Some(extra) = &mut self.extra
-            && (done.is_ok() || action.is_final())
+            && (done.is_ok() || action.is_irreversible())
         {
-            extra.begun(view, action);
+            extra.record_action(view, action);
         }
         if let Some(incomplete) = &mut self.incomplete {
-            incomplete.asked(action);
+            incomplete.record_action(action);
         }
         match done {
             Ok(()) => {
                 tracing::info!(event = event_name(action), "{planned}");
-                self.memory.begin(&self.settings, action.clone());
+                self.memory.record_requested(&self.settings, action.clone());
             }
             Err(error) => {
                 tracing::warn!(
                     event = events::REPAIR_FAILED,
                     "Repair action \"{action}\" failed: {error:#}"
                 );
-                self.memory.fail(&self.settings, action);
+                self.memory.record_failure(&self.settings, action);
                 // Qdrant may still apply the change, so the next read must cover all collections.
                 self.focus = Default::default();
             }
@@ -178,7 +187,7 @@ impl Controller {
     async fn newest(&self, destructive: bool, leadership: &Leadership) -> Option<LeaderContext> {
         let mut leadership = leadership.clone();
         let context = leadership.borrow_and_update().clone()?;
-        if !destructive || context.at.elapsed() <= self.settings.fresh {
+        if !destructive || context.at.elapsed() <= self.settings.max_view_age {
             return Some(context);
         }
         leadership.changed().await.ok()?;
@@ -189,9 +198,9 @@ impl Controller {
 /// Returns the log event for an action.
 fn event_name(action: &RepairAction) -> &'static str {
     match action {
-        RepairAction::Grant(_) => events::GRANT_GIVEN,
-        RepairAction::Withdraw(_) => events::GRANT_WITHDRAWN,
-        RepairAction::Drain(_) | RepairAction::CallBack(_) => events::DRAIN_BEGUN,
+        RepairAction::Admit(_) => events::GRANT_GIVEN,
+        RepairAction::WithdrawAdmission(_) => events::GRANT_WITHDRAWN,
+        RepairAction::Drain(_) | RepairAction::RevokeRelease(_) => events::DRAIN_BEGUN,
         RepairAction::LetEcsStop(_) => events::PEER_RELEASED,
         RepairAction::EndDrain(_) => events::DRAIN_ENDED,
         _ => events::REPAIR_ACTION,
@@ -207,12 +216,12 @@ mod tests {
     use planner::names::{CollectionName, ShardId, ShardRef};
     use planner::repair::action::Purpose;
     use planner::repair::cluster_view::Peer;
-    use planner::repair::liveness::{DeathWitness, Liveness};
+    use planner::repair::liveness::{DeathEvidence, Liveness};
     use planner::repair::settings::ControllerSettings;
     use qdrant_api::Client;
     use serde_json::json;
 
-    use super::super::compare_copies::tests::leader_context;
+    use crate::repair::compare_clocks::tests::leader_context;
     use tokio::sync::watch as channel;
 
     use super::*;
@@ -227,7 +236,7 @@ mod tests {
     async fn dropped(meanwhile: fn(&mut LeaderContext)) -> usize {
         let mut context = leader_context();
         let liveness = Liveness::Dead {
-            witnesses: [DeathWitness::NotInDns].into(),
+            witnesses: [DeathEvidence::NotInDns].into(),
             lasted: Duration::ZERO,
         };
         let dead = Peer {
@@ -236,8 +245,8 @@ mod tests {
         };
         context.peers.insert(DEAD, dead.clone());
         let (sender, leadership) = channel::channel(Some(context));
-        let asked = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&asked);
+        let requested = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&requested);
         let qdrant = axum::Router::new().fallback(move || async move {
             counted.fetch_add(1, Ordering::Relaxed);
             sender.send_modify(|context| meanwhile(context.as_mut().unwrap()));
@@ -268,10 +277,10 @@ mod tests {
             },
             purpose: Purpose::HolderDead,
         });
-        let fresh = Duration::from_secs(60);
-        let client = Client::new(base, None, fresh).unwrap();
+        let max_view_age = Duration::from_secs(60);
+        let client = Client::new(base, None, max_view_age).unwrap();
         let settings = ControllerSettings {
-            fresh,
+            max_view_age,
             ..ControllerSettings::default()
         };
         let mut controller = Controller::new(
@@ -283,7 +292,7 @@ mod tests {
             leadership.clone(),
         );
         controller.carry_out(&drops, view, true, &leadership).await;
-        asked.load(Ordering::Relaxed)
+        requested.load(Ordering::Relaxed)
     }
 
     #[tokio::test]
@@ -294,7 +303,7 @@ mod tests {
         };
         assert_eq!(dropped(returns).await, 1);
         assert_eq!(
-            dropped(|context| context.local_peer.details.ending = true).await,
+            dropped(|context| context.local_peer.details.is_stopping = true).await,
             1
         );
     }

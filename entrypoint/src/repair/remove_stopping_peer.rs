@@ -7,7 +7,7 @@ use planner::ids::PeerId;
 use qdrant_api::{Client, Error};
 
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// The timeouts, in seconds, of all attempts but the last. Their sum limits how stale the precondition check can be at
 /// the last attempt. Qdrant itself also verifies on each attempt that the peer holds no replica.
@@ -20,7 +20,7 @@ pub(super) async fn remove(client: &Client, peer: PeerId, timeout_secs: u64) -> 
             Err(error) if error.code() == Some(500) => tracing::info!(
                 event = events::REPAIR_FAILED,
                 "Removal of stopping peer {peer} was not committed within {seconds} s; retrying: {}",
-                chain(&error)
+                error_chain(&error)
             ),
             result => return result,
         }

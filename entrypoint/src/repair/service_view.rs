@@ -10,22 +10,25 @@ use planner::repair::cluster_view::WaitingTask;
 
 /// Returns the node reports of this service's reachable tasks.
 pub(crate) fn node_reports<'a>(
-    seen: &'a Observation,
+    observation: &'a Observation,
     service: &'a str,
 ) -> impl Iterator<Item = &'a NodeReport> {
-    seen.peers.values().filter_map(move |probe| match probe {
-        Probe::Task { report, .. } if report.service == service => Some(report.as_ref()),
-        _ => None,
-    })
+    observation
+        .peers
+        .values()
+        .filter_map(move |probe| match probe {
+            Probe::Task { report, .. } if report.service == service => Some(report.as_ref()),
+            _ => None,
+        })
 }
 
 /// Returns the reachable tasks that are not among the `listed` Raft peers.
 pub(crate) fn waiting_tasks(
-    seen: &Observation,
+    observation: &Observation,
     service: &str,
     listed: &BTreeSet<PeerId>,
 ) -> BTreeMap<TaskId, WaitingTask> {
-    node_reports(seen, service)
+    node_reports(observation, service)
         .filter(|report| report.peer_id.is_none_or(|peer| !listed.contains(&peer)))
         .map(|report| {
             let waiting = WaitingTask {
@@ -39,9 +42,8 @@ pub(crate) fn waiting_tasks(
         .collect()
 }
 
-/// The service's desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredState {
     /// The desired task definition as `family:revision`, if known.
     pub revision: Option<String>,
     /// The desired task count, if known.
@@ -57,34 +59,38 @@ pub(crate) struct Wanted {
 /// Returns the service's desired state as the ECS API reported it to this task or, failing that, to another task.
 /// Without the API, uses the revision and cluster size of the most recently created task. If no task knows its creation
 /// time, the revision is unknown.
-pub(crate) fn wanted<'a>(
+pub(crate) fn desired_state<'a>(
     task: &'a TaskId,
     details: &'a NodeDetails,
     others: impl Iterator<Item = &'a NodeReport>,
-) -> Wanted {
+) -> DesiredState {
     let mut all: Vec<(&TaskId, &NodeDetails)> = others
         .map(|report| (&report.task, &report.details))
         .collect();
     all.push((task, details));
     all.sort_by_key(|(task, details)| (details.created, *task));
-    let from_ecs = details.wanted.as_ref();
+    let from_ecs = details.desired_service.as_ref();
     let from_ecs = from_ecs.or_else(|| {
         all.iter()
             .rev()
-            .find_map(|(_, details)| details.wanted.as_ref())
+            .find_map(|(_, details)| details.desired_service.as_ref())
     });
     if let Some(from_ecs) = from_ecs {
-        return Wanted {
+        return DesiredState {
             revision: Some(from_ecs.revision.clone()),
             tasks: Some(from_ecs.tasks),
             from_ecs: true,
-            at_capacity: from_ecs.full,
+            at_capacity: from_ecs.is_at_capacity,
             deployment: from_ecs.deployments.as_ref().map(|ids| ids.primary.clone()),
         };
     }
     // Do not fall back to the newest task's revision: it may be the one whose deployment failed.
-    if let Some(tasks) = all.iter().rev().find_map(|(_, details)| details.undecided) {
-        return Wanted {
+    if let Some(tasks) = all
+        .iter()
+        .rev()
+        .find_map(|(_, details)| details.desired_count_only)
+    {
+        return DesiredState {
             revision: None,
             tasks: Some(tasks),
             from_ecs: true,
@@ -93,16 +99,16 @@ pub(crate) fn wanted<'a>(
         };
     }
     match all.last() {
-        Some((_, newest)) if newest.created.is_some() => Wanted {
+        Some((_, newest)) if newest.created.is_some() => DesiredState {
             revision: newest.revision.clone(),
-            tasks: newest.size.or(details.size),
+            tasks: newest.cluster_size.or(details.cluster_size),
             from_ecs: false,
             at_capacity: false,
             deployment: None,
         },
-        _ => Wanted {
+        _ => DesiredState {
             revision: None,
-            tasks: details.size,
+            tasks: details.cluster_size,
             from_ecs: false,
             at_capacity: false,
             deployment: None,
@@ -113,18 +119,18 @@ pub(crate) fn wanted<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use planner::records::WantedService;
+    use planner::records::DesiredService;
 
     fn details(revision: &str, created: Option<u64>, size: u32) -> NodeDetails {
         NodeDetails {
             revision: Some(revision.to_owned()),
             created,
-            size: Some(size),
+            cluster_size: Some(size),
             ..NodeDetails::default()
         }
     }
 
-    fn of(own: &NodeDetails, others: &[(&str, NodeDetails)]) -> Wanted {
+    fn of(own: &NodeDetails, others: &[(&str, NodeDetails)]) -> DesiredState {
         let reports: Vec<NodeReport> = others
             .iter()
             .map(|(task, details)| NodeReport {
@@ -136,23 +142,23 @@ mod tests {
                 generation: None,
                 quarantined: false,
                 uri: String::new(),
-                leads: false,
+                is_leader: false,
                 verified: false,
                 peers: BTreeSet::new(),
                 peer_id: None,
-                serves: false,
+                is_serving: false,
                 zone: None,
-                hears: BTreeSet::new(),
-                complete: false,
-                backup: None,
+                reachable_peers: BTreeSet::new(),
+                is_fully_replicated: false,
+                running_backup: None,
                 details: details.clone(),
             })
             .collect();
-        wanted(&"ourselves".into(), own, reports.iter())
+        desired_state(&"ourselves".into(), own, reports.iter())
     }
 
-    fn wants(revision: Option<&str>, tasks: u32, from_ecs: bool) -> Wanted {
-        Wanted {
+    fn wants(revision: Option<&str>, tasks: u32, from_ecs: bool) -> DesiredState {
+        DesiredState {
             revision: revision.map(str::to_owned),
             tasks: Some(tasks),
             from_ecs,
@@ -186,20 +192,20 @@ mod tests {
         let mut newer = details("app:8", Some(20), 3);
         let told = |revision: &str, tasks| {
             let revision = revision.to_owned();
-            Some(WantedService {
+            Some(DesiredService {
                 revision,
                 tasks,
-                full: false,
+                is_at_capacity: false,
                 keeps_unready_tasks: false,
                 deployments: None,
             })
         };
-        newer.wanted = told("app:8", 4);
+        newer.desired_service = told("app:8", 4);
         assert_eq!(
             of(&own, &[("new", newer.clone())]),
             wants(Some("app:8"), 4, true)
         );
-        own.wanted = told("app:9", 5);
+        own.desired_service = told("app:9", 5);
         assert_eq!(of(&own, &[("new", newer)]), wants(Some("app:9"), 5, true));
     }
 }

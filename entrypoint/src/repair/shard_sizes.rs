@@ -181,16 +181,16 @@ impl Sizes {
     /// Whether a live task's first response is outstanding, or a shard has no size.
     fn is_incomplete(&self, view: &ClusterView) -> bool {
         let unanswered = |(source, request): (&Source, &Request)| {
-            let alive = matches!(source, Source::Task(peer) if view.alive(*peer));
+            let alive = matches!(source, Source::Task(peer) if view.is_alive(*peer));
             alive && request.is_first && request.next.is_none()
         };
         self.requests.iter().any(unanswered)
-            || view.known().any(|(name, collection)| {
+            || view.readable_collections().any(|(name, collection)| {
                 collection.shards.iter().any(|(id, shard)| {
                     let active = || shard.replicas.iter().filter(|(_, it)| it.is_active());
                     let bytes =
                         |(peer, replica)| self.measured.get(peer)?.bytes(name, *id, replica);
-                    active().any(|(peer, _)| view.alive(*peer))
+                    active().any(|(peer, _)| view.is_alive(*peer))
                         && active().find_map(bytes).is_none()
                         && self.estimate(name, *id).is_none()
                 })
@@ -199,7 +199,7 @@ impl Sizes {
 
     fn request_outdated(&mut self, client: &Client, view: &ClusterView) {
         let layouts = layouts(view);
-        for (id, peer) in view.peers.iter().filter(|(id, _)| view.alive(**id)) {
+        for (id, peer) in view.peers.iter().filter(|(id, _)| view.is_alive(**id)) {
             let basis = Basis {
                 layout: layouts.get(id).copied().unwrap_or_default(),
                 resources: peer.details.resources.clone(),
@@ -209,7 +209,7 @@ impl Sizes {
                 let (prober, uri) = (self.prober.clone(), peer.uri.clone());
                 let active = active_replicas(view, id);
                 self.start(Source::Task(id), basis, async move {
-                    Ok(match ask(&prober, id, &uri).await? {
+                    Ok(match request(&prober, id, &uri).await? {
                         Some(sizes) => {
                             Reply::Measured(id, Measurement::new(sizes, active, reported_free))
                         }
@@ -349,11 +349,17 @@ fn hash(value: impl Hash) -> u64 {
 /// Each peer's [`Basis::layout`]. It covers the membership, because transfers follow when that changes.
 fn layouts(view: &ClusterView) -> BTreeMap<PeerId, u64> {
     let members = view.peers.iter();
-    let members =
-        members.map(|(id, peer)| (id, view.alive(*id), peer.leaving, peer.details.ending));
+    let members = members.map(|(id, peer)| {
+        (
+            id,
+            view.is_alive(*id),
+            peer.draining,
+            peer.details.is_stopping,
+        )
+    });
     let members = hash(Vec::from_iter(members));
     let mut layouts: BTreeMap<_, _> = view.peers.keys().map(|id| (*id, members)).collect();
-    for (name, collection) in view.known() {
+    for (name, collection) in view.readable_collections() {
         for (id, shard) in &collection.shards {
             let of_shard = hash((&name.0, id.0));
             for (peer, _) in shard.replicas.iter().filter(|(_, it)| it.is_active()) {
@@ -368,7 +374,7 @@ fn active_replicas(
     view: &ClusterView,
     peer: PeerId,
 ) -> BTreeMap<CollectionName, BTreeSet<ShardId>> {
-    let collections = view.known().map(|(name, collection)| {
+    let collections = view.readable_collections().map(|(name, collection)| {
         let shards = collection.shards.iter();
         let held = shards.filter(|(_, it)| it.replicas.get(&peer).is_some_and(Replica::is_active));
         (name.clone(), held.map(|(id, _)| *id).collect())
@@ -377,7 +383,7 @@ fn active_replicas(
 }
 
 /// Requests a task's sizes; `None` if its image is too old to measure them.
-async fn ask(prober: &Prober, peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
+async fn request(prober: &Prober, peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
     let host = host_of(uri).context("the peer's address is unknown")?;
     let body = serde_json::to_vec(&SizesRequest { peer })?;
     let response = prober.post(host, local_sizes::ROUTE, body, REQUEST_TIMEOUT);

@@ -3,20 +3,20 @@
 use planner::repair::RepairPlan;
 use planner::repair::cluster_view::ServiceView;
 use planner::repair::refusal::Refusal;
-use planner::repair::waiting::Waiting;
+use planner::repair::wait_reason::WaitReason;
 use serde_json::{Value, json};
 
 use crate::config::RepairMode;
 use crate::runtime::status::Status;
 
 /// The plan output after this task's term as leader. Released versions return this object in `/v1/status`, not `null`.
-pub(crate) fn of_former_leader() -> Value {
+pub(crate) fn after_leadership_lost() -> Value {
     json!({ "steward": false, "why": "this task is no longer the Raft leader" })
 }
 
 /// The plan output of a follower, which names the leader. `None` unless another peer is known to be the leader.
-pub(crate) fn of_follower(status: &Status) -> Option<Value> {
-    let leader = status.seen.raft.as_ref()?.leader?;
+pub(crate) fn when_not_leader(status: &Status) -> Option<Value> {
+    let leader = status.observations.raft.as_ref()?.leader?;
     if status.peer_id == Some(leader) {
         return None;
     }
@@ -27,15 +27,19 @@ pub(crate) fn of_follower(status: &Status) -> Option<Value> {
 }
 
 /// The plan output of a controller that cannot observe the cluster.
-pub(crate) fn blind(why: &str) -> Value {
+pub(crate) fn when_cluster_unreadable(why: &str) -> Value {
     json!({ "steward": true, "why": why })
 }
 
-fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &Waiting> {
+fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &WaitReason> {
     // The test write to Raft is made only when there is work to do. An idle controller therefore does not list "commit
     // status unknown" as a reason to wait.
     plan.waiting_on.iter().filter(|why| {
-        plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
+        plan.withheld.is_some()
+            || !matches!(
+                why,
+                WaitReason::AllChangesBlocked(Refusal::CommitUnknown(_))
+            )
     })
 }
 
@@ -45,7 +49,7 @@ pub(crate) fn is_routine(plan: &RepairPlan) -> bool {
 }
 
 /// Returns the planned and the withheld actions, the reasons for waiting, and peer and shard counts.
-pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
+pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
     json!({
         "steward": true,
@@ -54,33 +58,33 @@ pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> 
         "withheld": plan.withheld.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
         "waiting_on": reasons_to_wait(plan).map(ToString::to_string).collect::<Vec<_>>(),
         "peers": {
-            "alive": report.alive,
-            "hung": report.hung,
-            "unsure": report.unsure,
-            "gone": report.dead,
+            "alive": report.alive_peers,
+            "hung": report.hung_peers,
+            "unsure": report.unsure_peers,
+            "gone": report.dead_peers,
             "learners": report.learners,
         },
         "orders": {
-            "grant": service.orders.grant,
-            "leaving": service.orders.leaving,
+            "grant": service.orders.admission,
+            "leaving": service.orders.drain,
         },
         "outside": service.waiting_tasks.iter().map(|(task, waiting)| {
             json!({ "task": task, "state": waiting.state, "revision": waiting.details.revision })
         }).collect::<Vec<_>>(),
-        "wanted_revision": service.wanted_revision,
+        "wanted_revision": service.desired_revision,
         "shards": {
             "all": report.shards,
-            "whole": report.complete,
-            "with_one_living_copy": report.single,
-            "crowded_in_a_zone": report.crowded,
-            "without_a_living_copy": report.unavailable.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "lost": report.broken.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "whole": report.complete_shards,
+            "with_one_living_copy": report.single_replica_shards,
+            "crowded_in_a_zone": report.zone_imbalanced_shards,
+            "without_a_living_copy": report.unavailable_shards.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "lost": report.lost_shards.iter().map(ToString::to_string).collect::<Vec<_>>(),
         },
     })
 }
 
 /// Returns a one-line summary that is logged when it changes, and therefore contains no durations.
-pub(crate) fn gist(plan: &RepairPlan) -> String {
+pub(crate) fn log_summary(plan: &RepairPlan) -> String {
     let report = &plan.report;
     let next = match (plan.actions.first(), &plan.withheld) {
         (Some(planned), _) => planned.to_string(),
@@ -89,7 +93,7 @@ pub(crate) fn gist(plan: &RepairPlan) -> String {
     };
     format!(
         "Repair plan: {next}; {} peers alive, {} dead; {} of {} shards complete",
-        report.alive, report.dead, report.complete, report.shards
+        report.alive_peers, report.dead_peers, report.complete_shards, report.shards
     )
 }
 

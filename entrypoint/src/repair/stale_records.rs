@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use planner::ids::{PeerId, TaskId};
 use planner::membership::stale_records::{
-    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record, may_stop_task,
+    GRACE_PERIOD, HeartbeatWatch, RemovalEvidence, may_remove_record, may_stop_task,
 };
 use planner::observed::Observed;
 use planner::records::MemberRecord;
@@ -18,8 +18,8 @@ use qdrant_api::{Client, Cluster};
 
 use crate::config::RepairMode;
 use crate::events;
-use crate::log::{chain, observed};
-use crate::platform::aws::service_api::Api;
+use crate::log::{error_chain, to_observed};
+use crate::platform::aws::service_api::EcsApi;
 use crate::platform::discovery::{Prober, Trust, host_of, without_cluster_identity};
 use crate::qdrant::{metadata, probe_commit};
 use crate::runtime::leader::{LeaderJob, Next};
@@ -34,7 +34,7 @@ pub(crate) struct StaleRecordRemover {
     client: Client,
     store_records: StoreRecords,
     prober: Prober,
-    ecs: Option<Api>,
+    ecs: Option<EcsApi>,
     /// The tasks for which `StopTask` has succeeded.
     stopped: BTreeSet<TaskId>,
     mode: RepairMode,
@@ -50,7 +50,7 @@ impl StaleRecordRemover {
         client: Client,
         store_records: StoreRecords,
         prober: Prober,
-        ecs: Option<Api>,
+        ecs: Option<EcsApi>,
         mode: RepairMode,
         loss_timeout: Duration,
     ) -> Self {
@@ -80,26 +80,29 @@ impl StaleRecordRemover {
         self.last = Some(now);
         // A gap caused by a freeze or a slow read must not count as time without heartbeats.
         let step = step.filter(|step| *step <= self.every() * 2);
-        let (store, own) = self.store_records.census().await;
+        let (store, own) = self.store_records.read_all().await;
         self.heartbeats.observe(step, &store, own);
-        let mut stale = self.heartbeats.still_for(self.loss_timeout, usize::MAX);
+        let mut stale = self.heartbeats.unchanged_for(self.loss_timeout, usize::MAX);
         let is_stale = |task: &TaskId| stale.iter().any(|(at, ..)| at == task);
         self.kept.retain(|task, _| is_stale(task));
         self.stopped.retain(is_stale);
-        let expired = self.loss_timeout * PATIENCE;
+        let expired = self.loss_timeout * GRACE_PERIOD;
         stale.retain(|(task, _, stale_for)| *stale_for >= expired || self.ecs_for(task).is_some());
         stale.truncate(MAX_PER_SWEEP);
-        if stale.is_empty() || self.mode != RepairMode::Act || pause::may_hold(&self.client).await {
+        if stale.is_empty()
+            || self.mode != RepairMode::Act
+            || pause::may_be_paused(&self.client).await
+        {
             return;
         }
-        let commits = observed(probe_commit(&self.client).await.map(|()| true));
+        let commits = to_observed(probe_commit(&self.client).await.map(|()| true));
         for (task, record, stale_for) in stale {
             self.consider(&task, &record, stale_for, &commits).await;
         }
     }
 
     /// Returns the ECS API, unless `task` has already been stopped.
-    fn ecs_for(&self, task: &TaskId) -> Option<&Api> {
+    fn ecs_for(&self, task: &TaskId) -> Option<&EcsApi> {
         self.ecs.as_ref().filter(|_| !self.stopped.contains(task))
     }
 
@@ -109,23 +112,23 @@ impl StaleRecordRemover {
         task: &TaskId,
         record: &MemberRecord,
         still: Duration,
-        commits: &Observed<bool>,
+        can_commit: &Observed<bool>,
     ) {
         let trust = trust_in(&self.client, record.address).await;
         let there = without_cluster_identity(self.prober.probe(record.address, trust).await);
         let listed = listed(&self.client).await;
-        let cluster_identity = observed(metadata::CLUSTER_IDENTITY.read(&self.client).await);
+        let cluster_identity = to_observed(metadata::CLUSTER_IDENTITY.read(&self.client).await);
         let losses = metadata::LOSSES.read_or_default(&self.client).await;
-        let losses = observed(losses.map(BTreeSet::from_iter));
-        let (store, _) = self.store_records.census().await;
+        let losses = to_observed(losses.map(BTreeSet::from_iter));
+        let (store, _) = self.store_records.read_all().await;
         let evidence = RemovalEvidence {
             record,
-            still,
+            unchanged_for: still,
             store: &store,
             cluster_identity: &cluster_identity,
-            listed: &listed,
-            commits,
-            there: &there,
+            raft_peers: &listed,
+            can_commit,
+            probe: &there,
         };
         if let Some(ecs) = self.ecs_for(task) {
             let stopped = match may_stop_task(self.loss_timeout, task, evidence, &losses) {
@@ -139,7 +142,7 @@ impl StaleRecordRemover {
                     format!("Not stopping unreachable task {task}: {why:#}"),
                 ),
             }
-            if still < self.loss_timeout * PATIENCE {
+            if still < self.loss_timeout * GRACE_PERIOD {
                 return;
             }
         }
@@ -162,7 +165,7 @@ impl StaleRecordRemover {
                 task,
                 format!(
                     "Failed to remove the member record of task {task}: {}",
-                    chain(&error)
+                    error_chain(&error)
                 ),
             ),
         }
@@ -189,7 +192,7 @@ impl LeaderJob for StaleRecordRemover {
     }
 }
 
-async fn stop(ecs: Api, task: TaskId, stale_for: Duration) -> anyhow::Result<()> {
+async fn stop(ecs: EcsApi, task: TaskId, stale_for: Duration) -> anyhow::Result<()> {
     let reason = format!(
         "Unreachable for {} s and removed from the Qdrant cluster",
         stale_for.as_secs()
@@ -230,6 +233,6 @@ async fn listed(client: &Client) -> Observed<BTreeSet<PeerId>> {
             Observed::Known(info.peers.keys().copied().map(PeerId).collect())
         }
         Ok(_) => Observed::Unknown("the local Qdrant is not the Raft leader".to_owned()),
-        Err(error) => Observed::Unknown(chain(&error)),
+        Err(error) => Observed::Unknown(error_chain(&error)),
     }
 }

@@ -22,15 +22,15 @@ pub(super) struct UserRecoveries {
     /// The number of running recoveries per collection, as each peer last reported it.
     running: BTreeMap<PeerId, BTreeMap<CollectionName, usize>>,
     /// When the query ended, and the collections that existed when it began.
-    asked: Option<(Instant, BTreeSet<CollectionName>)>,
+    requested: Option<(Instant, BTreeSet<CollectionName>)>,
 }
 
 impl UserRecoveries {
     /// Queries every live peer for running recoveries. If a query fails, the peer's previous result is kept, because
     /// repairs must not depend on telemetry. `client` connects to the local Qdrant.
     pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
-        self.running.retain(|peer, _| view.alive(*peer));
-        let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));
+        self.running.retain(|peer, _| view.is_alive(*peer));
+        let serving = view.peers.iter().filter(|(peer, _)| view.is_alive(**peer));
         let answers = serving.map(|(peer, state)| async move {
             let qdrant = match host_of(&state.uri) {
                 _ if *peer == view.local_peer => Ok(client.clone()),
@@ -57,14 +57,14 @@ impl UserRecoveries {
                 }
             }
         }
-        let names = view.known().map(|(name, _)| name.clone());
-        self.asked = Some((Instant::now(), names.collect()));
+        let names = view.readable_collections().map(|(name, _)| name.clone());
+        self.requested = Some((Instant::now(), names.collect()));
     }
 
     /// Whether the last query is at most `max_age` old and covered this collection.
     pub(super) fn covers(&self, name: &CollectionName, max_age: Duration) -> bool {
-        let asked = self.asked.as_ref();
-        asked.is_some_and(|(at, names)| at.elapsed() <= max_age && names.contains(name))
+        let requested = self.requested.as_ref();
+        requested.is_some_and(|(at, names)| at.elapsed() <= max_age && names.contains(name))
     }
 
     /// Marks the collections with running recoveries in `view`.

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::PAUSE;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
-use crate::backup::announced_wait::AnnouncedWait;
 use crate::backup::catalog::BackupCatalog;
+use crate::backup::wait_log::WaitLog;
 use crate::events;
 use crate::qdrant::metadata;
 use crate::restore::foreign_data;
@@ -32,7 +32,7 @@ impl Restore<'_, RestoreProgress> {
             return Ok(false);
         }
         self.ensure_still_requested(request).await?;
-        let accepted = decision::accept(&self.record, &request.by);
+        let accepted = decision::with_loss_accepted(&self.record, &request.by);
         self.write(&accepted).await?;
         tracing::warn!(
             event = events::RESTORE_ACCEPTED,
@@ -62,13 +62,13 @@ impl Restore<'_, RestoreProgress> {
     async fn refusal_by_backups(&self, request: &RestoreDecision) -> StepResult<Option<Obstacle>> {
         let (context, by) = (self.context, &request.by);
         let running = context.oldest_qdrant();
-        let (mut first_failure, mut wait_log) = (None, AnnouncedWait::default());
+        let (mut first_failure, mut wait_log) = (None, WaitLog::default());
         loop {
             let read = BackupCatalog::read(&context.backup_store, &self.scope.store, &running);
             let why = match read.await {
                 Ok(catalog) => {
-                    let checked = decision::may_start_empty(&self.record, catalog.seen());
-                    match (checked, catalog.unread()) {
+                    let checked = decision::may_start_empty(&self.record, catalog.backups());
+                    match (checked, catalog.first_read_error()) {
                         (Ok(()), Some(why)) => why,
                         (checked, _) => return Ok(checked.err()),
                     }
@@ -87,7 +87,7 @@ impl Restore<'_, RestoreProgress> {
                 "--accept-loss from {by} waits up to {seconds} s for backups that cannot be read: {why}"
             );
             context.show(&what);
-            if wait_log.is_news(what.clone()) {
+            if wait_log.should_log(what.clone()) {
                 tracing::warn!(event = events::RESTORE_WAITS, "{what}");
             }
             tokio::time::sleep(PAUSE).await;

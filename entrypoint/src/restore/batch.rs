@@ -15,12 +15,12 @@ use qdrant_api::CollectionIdentity;
 use tokio::sync::Semaphore;
 
 use super::coalesce::Coalesced;
-use super::collection::{CollectionRestore, carries_mark};
+use super::collection::{CollectionRestore, has_job_token};
 use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
-use super::lapse::retry_briefly;
 use super::outcome::{StepError, StepResult};
 use super::progress::Progress;
+use super::retry::retry_briefly;
 use crate::events;
 use crate::restore::serve_file;
 
@@ -104,14 +104,14 @@ impl<R: RestoreRecord> Restore<'_, R> {
         {
             return Ok(existing);
         }
-        let view = context.survey(&self.scope).await?;
+        let view = context.read_cluster(&self.scope).await?;
         for source in sources {
             let Some(identity) = identities.get(&source.name.0) else {
                 continue;
             };
             let uuid = identity.uuid.as_ref();
             let uuid = uuid.filter(|uuid| {
-                carries_mark(identity, self.record.mark()) && !context.is_unusable(uuid)
+                has_job_token(identity, self.record.mark()) && !context.is_unusable(uuid)
             });
             match uuid {
                 Some(uuid) if self.may_resume(&view, source, uuid).await? => {
@@ -154,7 +154,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
         let Some(uuid) = identity.and_then(|identity| identity.uuid) else {
             return Ok(());
         };
-        let view = self.context.survey(&self.scope).await?;
+        let view = self.context.read_cluster(&self.scope).await?;
         let reports = self.context.load_reports(&view, &uuid).await?;
         replicas::may_interrupt(&view, &reports).map_err(|why| {
             StepError::Transient(format!("waiting to delete collection {name}: {why}"))
@@ -213,12 +213,12 @@ impl<R: RestoreRecord> Restore<'_, R> {
                 baseline: &self.baseline,
                 batch: &batch,
                 source: *source,
-                mark: self.record.mark(),
+                job_token: self.record.mark(),
                 resumed: existing.resumable.get(source.name).map(String::as_str),
             };
             async move {
                 let result = restore.run().await;
-                restore.batch.progress.leave(source.name);
+                restore.batch.progress.leave_phase(source.name);
                 result
             }
         });

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use planner::backup::restore::everything::{self, Holders};
+use planner::backup::restore::disaster_recovery::{self, ReplicaHolders};
 use planner::backup::restore::replicas;
 use planner::backup::restore::shard_keys::{self, KeyStep};
 use planner::ids::{PeerId, Token};
 use planner::names::{CollectionName, ShardId};
-use planner::records::MARK;
+use planner::records::JOB_TOKEN_FIELD;
 use planner::records::backup::{CollectionDescription, Sharding};
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
@@ -17,36 +17,39 @@ use tokio::sync::watch as channel;
 
 use super::APPLY_SECS;
 use super::batch::{Batch, Source};
-use super::context::{Baseline, ClusterScope, RestoreContext};
-use super::lapse::{retry_briefly, retry_for};
+use super::context::{ClusterScope, RecordAtStepStart, RestoreContext};
 use super::outcome::{StepError, StepResult, creation_error, qdrant_error, transient};
 use super::progress::Phase;
-use crate::backup::describe_collection::api_key;
+use super::retry::{retry_briefly, retry_for};
+use crate::backup::describe_collection::api_shard_key;
 use crate::events;
-use crate::log::chain;
-use crate::runtime::status::SharedStatus;
+use crate::log::error_chain;
+use crate::runtime::status::SharedState;
 
 /// How long replica placement may go without progress, and how long loaded replicas may take to become Active with
 /// equal point counts.
-pub(super) const SETTLE: Duration = Duration::from_secs(180);
+pub(super) const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The restore of one collection.
 pub(super) struct CollectionRestore<'a> {
     pub(super) context: &'a RestoreContext,
     pub(super) scope: &'a ClusterScope,
     /// The restore record as read at the start of this step. The step is aborted if the stored record changes.
-    pub(super) baseline: &'a Baseline,
+    pub(super) baseline: &'a RecordAtStepStart,
     pub(super) batch: &'a Batch<'a>,
     pub(super) source: Source<'a>,
     /// A token in the collection's metadata that distinguishes it from a client's collection of the same name.
-    pub(super) mark: Option<&'a Token>,
+    pub(super) job_token: Option<&'a Token>,
     /// The uuid of the partly restored collection to resume. If `None`, the collection must not exist yet.
     pub(super) resumed: Option<&'a str>,
 }
 
 /// Whether the restore token in the collection's metadata equals `mark`. `None` matches a collection without a token.
-pub(super) fn carries_mark(collection: &CollectionIdentity, mark: Option<&Token>) -> bool {
-    let found = collection.metadata.get(MARK).and_then(|mark| mark.as_str());
+pub(super) fn has_job_token(collection: &CollectionIdentity, mark: Option<&Token>) -> bool {
+    let found = collection
+        .metadata
+        .get(JOB_TOKEN_FIELD)
+        .and_then(|mark| mark.as_str());
     found == mark.map(|mark| mark.0.as_str())
 }
 
@@ -59,7 +62,7 @@ impl CollectionRestore<'_> {
             name,
         } = self.source;
         let backup = manifest.backup;
-        let enter = |phase| self.batch.progress.enter(name, backup, phase);
+        let enter = |phase| self.batch.progress.enter_phase(name, backup, phase);
         let description = entry.description.as_ref().ok_or_else(|| {
             StepError::Transient(format!(
                 "backup {backup} has no configuration for {}",
@@ -68,9 +71,9 @@ impl CollectionRestore<'_> {
         })?;
         let config = Recreation::of(&description.config);
         let mut config =
-            config.map_err(|why| StepError::Transient(format!("{name}: {}", chain(&why))))?;
+            config.map_err(|why| StepError::Transient(format!("{name}: {}", error_chain(&why))))?;
         // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
-        config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
+        config.mark(JOB_TOKEN_FIELD, self.job_token.map(|mark| mark.0.as_str()));
         let uuid = match self.resumed {
             Some(uuid) => {
                 // An earlier step may have finished restoring this collection and applied its strict mode, so reset the
@@ -102,13 +105,13 @@ impl CollectionRestore<'_> {
         self.report_ignored_settings(description).await;
         enter(Phase::Placing);
         let holders = self.placed().await?;
-        let _exempt = RepairExemption::new(&self.context.shared_status, name);
+        let _exempt = RepairExemption::new(&self.context.shared_state, name);
         enter(Phase::Loading);
-        self.fill(&holders, &uuid).await?;
+        self.load_replicas(&holders, &uuid).await?;
         enter(Phase::Comparing);
         self.compare(&holders, &uuid).await?;
         // Apply strict mode last, because it could reject the requests above.
-        retry_for(SETTLE, || self.apply_strict_mode(&config, &uuid)).await?;
+        retry_for(PLACEMENT_TIMEOUT, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
     }
 
@@ -121,8 +124,11 @@ impl CollectionRestore<'_> {
         ))
     }
 
-    pub(super) async fn survey(&self) -> StepResult<Arc<ClusterView>> {
-        self.batch.survey.get(self.context.survey(self.scope)).await
+    pub(super) async fn read_cluster(&self) -> StepResult<Arc<ClusterView>> {
+        self.batch
+            .survey
+            .get(self.context.read_cluster(self.scope))
+            .await
     }
 
     async fn identity(&self) -> StepResult<Option<CollectionIdentity>> {
@@ -149,7 +155,7 @@ impl CollectionRestore<'_> {
         // The name was unused when it was checked, so unless the leader has changed since, this is the collection that
         // was just created.
         self.context.ensure_current(self.baseline).await?;
-        let ours = identity.filter(|identity| carries_mark(identity, self.mark));
+        let ours = identity.filter(|identity| has_job_token(identity, self.job_token));
         ours.and_then(|identity| identity.uuid).ok_or_else(|| {
             StepError::Transient(format!(
                 "{name} was deleted or replaced right after the restore created it"
@@ -227,7 +233,7 @@ impl CollectionRestore<'_> {
         uuid: &str,
     ) -> StepResult<()> {
         let (name, client) = (self.source.name, &self.context.client);
-        let order = shard_keys::keys_in_order(&description.keys).map_err(|key| {
+        let order = shard_keys::keys_in_order(&description.shard_keys).map_err(|key| {
             StepError::Refused(format!(
                 "the shards of {name} with the key {key:?} do not have consecutive ids, so Qdrant cannot recreate them"
             ))
@@ -239,16 +245,16 @@ impl CollectionRestore<'_> {
             .await;
         let more = settings
             .map_err(|error| transient(&error))?
-            .copies
+            .replicas
             .remove(&self.source.entry.name)
             .unwrap_or_default();
         // Suspend repair, which would replicate the temporary shards that are created only to skip unused shard ids.
-        let _exempt = RepairExemption::new(&self.context.shared_status, name);
+        let _exempt = RepairExemption::new(&self.context.shared_state, name);
         for step in &order {
             self.ensure_ours(uuid).await?;
             let (key, shards, replicas) = match step {
                 KeyStep::Create(key, shards) => {
-                    let own = description.keys.iter().filter(|(_, of)| *of == key);
+                    let own = description.shard_keys.iter().filter(|(_, of)| *of == key);
                     (
                         key,
                         *shards,
@@ -260,22 +266,30 @@ impl CollectionRestore<'_> {
                 KeyStep::Filler(key, shards) => (key, *shards, Some(1)),
                 KeyStep::Delete(key) => {
                     let gone = client
-                        .delete_shard_key(&name.0, &api_key(key), APPLY_SECS)
+                        .delete_shard_key(&name.0, &api_shard_key(key), APPLY_SECS)
                         .await;
                     gone.map_err(|error| qdrant_error(name, &error))?;
                     continue;
                 }
             };
             let made = client
-                .create_shard_key_with_copies(&name.0, &api_key(key), shards, replicas, APPLY_SECS)
+                .create_shard_key_with_copies(
+                    &name.0,
+                    &api_shard_key(key),
+                    shards,
+                    replicas,
+                    APPLY_SECS,
+                )
                 .await;
             made.map_err(|error| creation_error(name, &error))?;
         }
         let placed = client.collection_cluster(&name.0).await;
         let got = placed.map_err(|error| transient(&error))?.shard_keys();
-        let wanted = description.keys.iter();
-        let wanted: BTreeMap<_, _> = wanted.map(|(shard, key)| (shard.0, api_key(key))).collect();
-        match got == wanted {
+        let desired = description.shard_keys.iter();
+        let desired: BTreeMap<_, _> = desired
+            .map(|(shard, key)| (shard.0, api_shard_key(key)))
+            .collect();
+        match got == desired {
             true => Ok(()),
             false => Err(StepError::Transient(format!(
                 "the shards of {name} got different ids than in the backup, so the backup files cannot be matched to \
@@ -285,14 +299,14 @@ impl CollectionRestore<'_> {
     }
 
     /// Waits until the controller has placed all replicas, because a replica must not move while it is loaded.
-    async fn placed(&self) -> StepResult<Holders> {
+    async fn placed(&self) -> StepResult<ReplicaHolders> {
         let Source { name, entry, .. } = self.source;
         let began = Instant::now();
         let (mut placement, mut last_move) = (Vec::new(), began);
-        let mut before: Option<(Holders, Instant)> = None;
+        let mut before: Option<(ReplicaHolders, Instant)> = None;
         loop {
             let observed_at = Instant::now();
-            let holders = self.survey().await.and_then(|view| {
+            let holders = self.read_cluster().await.and_then(|view| {
                 // Any replica move in the batch counts as progress, because this collection may have to wait its turn.
                 let now = self.batch_placement(&view);
                 if now != placement {
@@ -302,7 +316,7 @@ impl CollectionRestore<'_> {
                 if self.resumed.is_some() {
                     replicas::dead_peers_are_removed(&view)?;
                 }
-                Ok(everything::replicas_are_placed(&view, name, entry)?)
+                Ok(disaster_recovery::replicas_are_placed(&view, name, entry)?)
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let is_queued = self.waits_for_moves(last_move.elapsed());
@@ -318,7 +332,7 @@ impl CollectionRestore<'_> {
                 Ok(_) => "the controller is moving replicas, or has no repair plan yet".to_owned(),
                 Err(failed) => failed.into_message(),
             };
-            if last_move.elapsed() > SETTLE {
+            if last_move.elapsed() > PLACEMENT_TIMEOUT {
                 return Err(StepError::Transient(format!(
                     "replica placement for {name} has not finished: {why}"
                 )));
@@ -334,8 +348,8 @@ impl CollectionRestore<'_> {
     fn waits_for_moves(&self, since_last_move: Duration) -> bool {
         let files = self.source.entry.files.iter();
         let largest = files.map(|file| file.bytes).max().unwrap_or(0);
-        let shared_status = self.context.shared_status.borrow();
-        let planned_from = shared_status.signals.controller.cluster.as_deref();
+        let shared_state = self.context.shared_state.borrow();
+        let planned_from = shared_state.signals.controller.cluster.as_deref();
         self.resumed.is_none()
             && planned_from.is_some_and(|cluster| {
                 replicas::waits_for_moves(&cluster.view, largest, since_last_move)
@@ -354,20 +368,20 @@ impl CollectionRestore<'_> {
 }
 
 /// Repair ignores the collection for as long as this guard lives.
-struct RepairExemption<'a>(&'a channel::Sender<SharedStatus>, &'a CollectionName);
+struct RepairExemption<'a>(&'a channel::Sender<SharedState>, &'a CollectionName);
 
 impl<'a> RepairExemption<'a> {
-    fn new(shared_status: &'a channel::Sender<SharedStatus>, name: &'a CollectionName) -> Self {
-        shared_status.send_if_modified(|shared_status| {
-            shared_status.signals.restore.loading.insert(name.clone())
+    fn new(shared_state: &'a channel::Sender<SharedState>, name: &'a CollectionName) -> Self {
+        shared_state.send_if_modified(|shared_state| {
+            shared_state.signals.restore.loading.insert(name.clone())
         });
-        Self(shared_status, name)
+        Self(shared_state, name)
     }
 }
 
 impl Drop for RepairExemption<'_> {
     fn drop(&mut self) {
         self.0
-            .send_if_modified(|shared_status| shared_status.signals.restore.loading.remove(self.1));
+            .send_if_modified(|shared_state| shared_state.signals.restore.loading.remove(self.1));
     }
 }

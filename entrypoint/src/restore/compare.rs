@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use planner::backup::restore::everything::{self, Agreement, Holders};
+use planner::backup::restore::disaster_recovery::{self, PointCountCheck, ReplicaHolders};
 use planner::backup::restore::replicas;
 use planner::repair::cluster_view::ClusterView;
 
-use super::collection::{CollectionRestore, SETTLE};
+use super::collection::{CollectionRestore, PLACEMENT_TIMEOUT};
 use super::outcome::{StepError, StepResult, transient};
 use crate::events;
 use crate::qdrant::other_qdrant::qdrant_of;
@@ -24,10 +24,10 @@ enum Counts {
 }
 
 impl CollectionRestore<'_> {
-    pub(super) async fn compare(&self, holders: &Holders, uuid: &str) -> StepResult<()> {
+    pub(super) async fn compare(&self, holders: &ReplicaHolders, uuid: &str) -> StepResult<()> {
         let (name, began) = (self.source.name, Instant::now());
         loop {
-            let compared = match self.survey().await {
+            let compared = match self.read_cluster().await {
                 // The next step resumes the collection once repair has replaced or moved the replicas.
                 Ok(view) if self.has_other_holders(&view, holders) => {
                     return Err(StepError::Transient(format!(
@@ -43,7 +43,7 @@ impl CollectionRestore<'_> {
                 }
                 Err(failed) => Err(failed),
             };
-            let is_late = began.elapsed() > SETTLE;
+            let is_late = began.elapsed() > PLACEMENT_TIMEOUT;
             match compared {
                 Ok(Counts::Match) => return Ok(()),
                 Ok(Counts::Mismatch(why)) if is_late => return Err(self.start_over(uuid, &why)),
@@ -55,19 +55,19 @@ impl CollectionRestore<'_> {
         }
     }
 
-    fn has_other_holders(&self, view: &ClusterView, holders: &Holders) -> bool {
-        let now = everything::loaded_holders(view, self.source.name, self.source.entry);
+    fn has_other_holders(&self, view: &ClusterView, holders: &ReplicaHolders) -> bool {
+        let now = disaster_recovery::loaded_holders(view, self.source.name, self.source.entry);
         replicas::has_lost_holder(view, holders) || now.is_ok_and(|now| now != *holders)
     }
 
     async fn compare_once(
         &self,
         view: &ClusterView,
-        holders: &Holders,
+        holders: &ReplicaHolders,
         uuid: &str,
     ) -> StepResult<Counts> {
         let (context, name) = (self.context, self.source.name);
-        everything::loaded_holders(view, name, self.source.entry)?;
+        disaster_recovery::loaded_holders(view, name, self.source.entry)?;
         if self.resumed.is_some() {
             let reports = context.load_reports(view, uuid).await?;
             replicas::all_loads_ended(view, &reports)?;
@@ -86,24 +86,24 @@ impl CollectionRestore<'_> {
                 });
             let counts: BTreeMap<_, _> = try_join_all(counts).await?.into_iter().collect();
             let shard = file.shard;
-            match everything::agree(file, &counts) {
+            match disaster_recovery::compare_point_counts(file, &counts) {
                 Err(differ) => {
                     return Ok(Counts::Mismatch(format!(
                         "the replicas of shard {shard} differ: {differ}"
                     )));
                 }
-                Ok(Agreement::Agrees) => {}
+                Ok(PointCountCheck::Agrees) => {}
                 // Repair may have overwritten the loaded replicas with shard transfers from a replica that was still
                 // empty.
-                Ok(Agreement::Differs { restored: 0 }) if self.resumed.is_some() => {
+                Ok(PointCountCheck::Differs { restored: 0 }) if self.resumed.is_some() => {
                     return Ok(Counts::Mismatch(format!("shard {shard} is empty")));
                 }
-                Ok(Agreement::Differs { restored }) => tracing::warn!(
+                Ok(PointCountCheck::Differs { restored }) => tracing::warn!(
                     event = events::RESTORE_COUNTS,
                     "Restored {restored} points into shard {shard} of {name}; the original shard had {} points before \
                      the backup and {} after it",
-                    file.before.points,
-                    file.after.points
+                    file.points_before.points,
+                    file.points_after.points
                 ),
             }
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use planner::backup::restore::everything::Uuids;
+use planner::backup::restore::disaster_recovery::CollectionUuids;
 use planner::backup::restore::replicas;
 use planner::ids::{GenerationId, PeerId, StoreId, Token};
 use planner::names::CollectionName;
@@ -27,7 +27,7 @@ use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
 use crate::qdrant::probe_commit;
 use crate::runtime::leader::Leadership;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// Qdrant serves one telemetry request at a time, and its metrics endpoint can block the queue for up to a minute
 /// while a replica is being loaded (src/actix/api/service_api.rs).
@@ -41,7 +41,7 @@ pub(super) struct RestoreContext {
     pub(super) sources: RestoreSources,
     /// The token of the restore job, if `backup_store` is another cluster's store.
     pub(super) other_store_job: Option<Token>,
-    pub(super) shared_status: channel::Sender<SharedStatus>,
+    pub(super) shared_state: channel::Sender<SharedState>,
     pub(super) leadership: Leadership,
     /// The control port, on which every task serves backup files.
     pub(super) port: u16,
@@ -63,7 +63,7 @@ pub(super) struct ClusterScope {
 
 /// The restore record as read from Qdrant's cluster metadata at the start of a step.
 #[derive(Clone, Debug)]
-pub(super) struct Baseline {
+pub(super) struct RecordAtStepStart {
     pub(super) key: &'static str,
     /// `None` if the key does not exist.
     pub(super) value: Option<Value>,
@@ -87,19 +87,19 @@ async fn info(client: &Client) -> StepResult<ClusterInfo> {
     }
 }
 
-impl Baseline {
+impl RecordAtStepStart {
     /// Reads `key` from the local Qdrant.
     pub(super) async fn read(client: &Client, key: &'static str) -> Result<Self> {
         // Read the term first, so that any later write belongs to this term or a newer one.
         let term = info(client).await?.raft.term;
-        let value = MetadataKey::<Value>::plain(key).read(client).await?;
+        let value = MetadataKey::<Value>::unversioned(key).read(client).await?;
         Ok(Self { key, value, term })
     }
 }
 
 impl RestoreContext {
     pub(super) fn scope(&self) -> Result<ClusterScope> {
-        let (store, generation) = cluster_view::place(&self.shared_status)?;
+        let (store, generation) = cluster_view::store_and_generation(&self.shared_state)?;
         Ok(ClusterScope { store, generation })
     }
 
@@ -115,8 +115,8 @@ impl RestoreContext {
 
     /// The oldest Qdrant version among the tasks. All replicas load the same file, so every version must support it.
     pub(super) fn oldest_qdrant(&self) -> String {
-        let shared_status = self.shared_status.borrow();
-        shared_status
+        let shared_state = self.shared_state.borrow();
+        shared_state
             .status
             .oldest_qdrant
             .known()
@@ -126,13 +126,13 @@ impl RestoreContext {
 
     /// Checks that this task has been the leader since `before` was read and that the record is unchanged. Call it
     /// before every change, so that the step never overwrites what an operator or another controller has written.
-    pub(super) async fn ensure_current(&self, before: &Baseline) -> StepResult<()> {
+    pub(super) async fn ensure_current(&self, before: &RecordAtStepStart) -> StepResult<()> {
         self.ensure_record_equals(before, &before.value).await
     }
 
     async fn ensure_record_equals(
         &self,
-        before: &Baseline,
+        before: &RecordAtStepStart,
         value: &Option<Value>,
     ) -> StepResult<()> {
         let now = info(&self.client).await?;
@@ -145,7 +145,11 @@ impl RestoreContext {
                 "another task is the Raft leader".to_owned(),
             ));
         }
-        match Baseline::read(&self.client, before.key).await?.value == *value {
+        match RecordAtStepStart::read(&self.client, before.key)
+            .await?
+            .value
+            == *value
+        {
             true => Ok(()),
             false => Err(StepError::Superseded(
                 "the restore record changed during the step".to_owned(),
@@ -154,7 +158,11 @@ impl RestoreContext {
     }
 
     /// Writes a record to the cluster metadata. This goes through Raft, so a stale leader cannot advance the restore.
-    pub(super) async fn write(&self, before: &Baseline, after: &impl Serialize) -> StepResult<()> {
+    pub(super) async fn write(
+        &self,
+        before: &RecordAtStepStart,
+        after: &impl Serialize,
+    ) -> StepResult<()> {
         let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
         match self.ensure_current(before).await {
             // An earlier attempt succeeded, but its response was lost.
@@ -168,7 +176,7 @@ impl RestoreContext {
             }
             checked => checked?,
         }
-        let written = MetadataKey::plain(before.key)
+        let written = MetadataKey::unversioned(before.key)
             .write(&self.client, &value)
             .await;
         written.map_err(|error| transient(&error))
@@ -185,7 +193,7 @@ impl RestoreContext {
         all.map_err(|error| transient(&error))
     }
 
-    pub(super) async fn uuids(&self) -> StepResult<Uuids> {
+    pub(super) async fn uuids(&self) -> StepResult<CollectionUuids> {
         let all = self.identities().await?.into_iter();
         let known = all.filter_map(|(name, identity)| Some((CollectionName(name), identity.uuid?)));
         Ok(known.collect())
@@ -196,11 +204,11 @@ impl RestoreContext {
     }
 
     /// Observes the current state of the cluster.
-    pub(super) async fn survey(&self, scope: &ClusterScope) -> StepResult<ClusterView> {
+    pub(super) async fn read_cluster(&self, scope: &ClusterScope) -> StepResult<ClusterView> {
         let generation = &scope.generation;
-        Ok(cluster_view::survey(
+        Ok(cluster_view::read_cluster(
             &self.client,
-            &self.shared_status,
+            &self.shared_state,
             &self.leadership,
             generation,
         )
@@ -230,13 +238,13 @@ impl RestoreContext {
 
     /// Whether the controller has computed a repair plan after `since`, and its latest plan is empty.
     pub(super) fn repair_is_idle_since(&self, since: Instant) -> bool {
-        let planned = self.shared_status.borrow().signals.controller.planned_at;
+        let planned = self.shared_state.borrow().signals.controller.planned_at;
         planned.is_some_and(|planned| planned > since) && !self.repair_is_active()
     }
 
     /// Whether the latest repair plan has actions, or no plan exists yet.
     pub(super) fn repair_is_active(&self) -> bool {
-        !self.shared_status.borrow().signals.controller.is_idle
+        !self.shared_state.borrow().signals.controller.is_idle
     }
 
     pub(super) async fn manifest(&self, backup: BackupId) -> StepResult<BackupManifest> {
@@ -264,12 +272,12 @@ impl RestoreContext {
     /// Reads and checks all files of a backup.
     pub(super) async fn verify(&self, manifest: &BackupManifest) -> StepResult<()> {
         let checked = check(&self.backup_store, manifest).await;
-        if let Some(why) = checked.wrong.into_iter().next() {
+        if let Some(why) = checked.corrupt.into_iter().next() {
             // A missing file means corruption only if the manifest is still readable; the whole store may be gone.
             let _ = self.manifest(manifest.backup).await?;
             return Err(StepError::Corrupt(manifest.backup, why));
         }
-        match checked.unread.into_iter().next() {
+        match checked.unreadable.into_iter().next() {
             Some(why) => Err(StepError::Transient(why)),
             None => Ok(()),
         }
@@ -297,30 +305,30 @@ impl RestoreContext {
     pub(super) fn show_progress(&self, restored: &[bool]) {
         let all = restored.len();
         let done = restored.iter().filter(|done| **done).count();
-        self.shared_status
-            .send_modify(|shared_status| shared_status.status.restore.progress = Some((done, all)));
+        self.shared_state
+            .send_modify(|shared_state| shared_state.status.restore.progress = Some((done, all)));
     }
 
     /// Publishes the loaded and the total bytes.
     pub(super) fn show_bytes(&self, bytes: Option<(u64, u64)>) {
-        self.shared_status.send_if_modified(|shared_status| {
-            std::mem::replace(&mut shared_status.status.restore.bytes, bytes) != bytes
+        self.shared_state.send_if_modified(|shared_state| {
+            std::mem::replace(&mut shared_state.status.restore.bytes, bytes) != bytes
         });
     }
 
     /// Tells the controller whether to rebalance during disaster recovery.
     pub(super) fn allow_moves(&self, allowed: bool) {
-        self.shared_status.send_if_modified(|shared_status| {
-            let flag = &mut shared_status.signals.restore.allows_moves;
+        self.shared_state.send_if_modified(|shared_state| {
+            let flag = &mut shared_state.signals.restore.allows_moves;
             std::mem::replace(flag, allowed) != allowed
         });
     }
 
     /// Publishes why disaster recovery is waiting for an operator's decision.
     pub(super) fn show_needs_decision(&self, why: Option<String>) {
-        self.shared_status.send_if_modified(|shared_status| {
-            let changed = shared_status.status.restore.needs_decision != why;
-            shared_status.status.restore.needs_decision = why;
+        self.shared_state.send_if_modified(|shared_state| {
+            let changed = shared_state.status.restore.needs_decision != why;
+            shared_state.status.restore.needs_decision = why;
             changed
         });
     }
@@ -335,9 +343,9 @@ impl RestoreContext {
             Some(notice) => format!("{notice}; {what}"),
             None => what.to_owned(),
         };
-        self.shared_status.send_if_modified(|shared_status| {
-            let changed = shared_status.status.restore.activity != what;
-            shared_status.status.restore.activity = what;
+        self.shared_state.send_if_modified(|shared_state| {
+            let changed = shared_state.status.restore.activity != what;
+            shared_state.status.restore.activity = what;
             changed
         });
     }

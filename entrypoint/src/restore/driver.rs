@@ -11,7 +11,7 @@ use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use serde::Serialize;
 
-use super::context::{Baseline, ClusterScope, RestoreContext};
+use super::context::{ClusterScope, RecordAtStepStart, RestoreContext};
 use super::outcome::{StepError, StepResult, qdrant_error};
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -41,7 +41,7 @@ pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
 pub(super) struct Restore<'a, R> {
     pub(super) context: &'a RestoreContext,
     pub(super) scope: ClusterScope,
-    pub(super) baseline: Baseline,
+    pub(super) baseline: RecordAtStepStart,
     pub(super) record: R,
     /// The time since the last successful step.
     pub(super) stalled: Duration,
@@ -52,7 +52,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
     pub(super) async fn step(
         context: &'a RestoreContext,
         scope: ClusterScope,
-        baseline: Baseline,
+        baseline: RecordAtStepStart,
         record: R,
         stalled: Duration,
     ) -> Result<()> {

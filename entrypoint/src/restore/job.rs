@@ -8,7 +8,7 @@ use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
-    JobCollection, JobCollectionState, MARK, NameChange, RestoreJob, RestoreJobState,
+    JOB_TOKEN_FIELD, JobCollection, JobCollectionState, NameChange, RestoreJob, RestoreJobState,
 };
 use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
@@ -22,22 +22,22 @@ use crate::events;
 impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
         match job::next_job_step(&restore.record) {
-            JobStep::Over => Ok(()),
+            JobStep::Ended => Ok(()),
             JobStep::Begin(names) => restore.claim(&names).await,
-            JobStep::Make(names) => restore.restore_collections(&names).await,
+            JobStep::RestoreCollections(names) => restore.restore_collections(&names).await,
             JobStep::Check => restore.check().await,
-            JobStep::Name => restore.assign_aliases().await,
+            JobStep::AssignAliases => restore.assign_aliases().await,
             JobStep::Undo(names, why) => restore.undo(&names, &why).await,
         }
     }
 
     fn restored(&self) -> BTreeMap<&CollectionName, bool> {
-        self.pieces
+        self.collections
             .values()
             .map(|piece| {
                 (
                     &piece.from,
-                    matches!(piece.at, JobCollectionState::Done { .. }),
+                    matches!(piece.state, JobCollectionState::Done { .. }),
                 )
             })
             .collect()
@@ -48,11 +48,12 @@ impl RestoreRecord for RestoreJob {
     }
 
     fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self {
-        job::moved(self, name, JobCollectionState::Done { uuid })
+        job::with_collection_state(self, name, JobCollectionState::Done { uuid })
     }
 
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool) {
-        let after = job::failed(self, &format!("backup {backup}{}: {why}", self.in_store()));
+        let after =
+            job::with_backup_corrupt(self, &format!("backup {backup}{}: {why}", self.in_store()));
         let given_up = after.state != RestoreJobState::Running;
         (after, given_up)
     }
@@ -85,7 +86,7 @@ impl Restore<'_, RestoreJob> {
                     .abort(format!("a collection or alias named {name} now exists"))
                     .await;
             }
-            after = job::moved(&after, name, JobCollectionState::Making);
+            after = job::with_collection_state(&after, name, JobCollectionState::Restoring);
         }
         self.write(&after).await
     }
@@ -99,7 +100,7 @@ impl Restore<'_, RestoreJob> {
         let mut sources = Vec::new();
         for (name, piece) in self
             .record
-            .pieces
+            .collections
             .iter()
             .filter(|(name, _)| names.contains(name))
         {
@@ -130,7 +131,7 @@ impl Restore<'_, RestoreJob> {
         });
         match recorded.await {
             // Another attempt would take the room that the other collections need for their writes.
-            Err(StepError::NoRoom(why)) => self.abort(why).await,
+            Err(StepError::NoCapacity(why)) => self.abort(why).await,
             other => other,
         }
     }
@@ -161,7 +162,7 @@ impl Restore<'_, RestoreJob> {
     /// Checks the restored collections once more before aliases point clients to them.
     async fn check(&self) -> StepResult<()> {
         let identities = self.context.identities().await?;
-        let foreign = self.record.pieces.keys().find(|name| {
+        let foreign = self.record.collections.keys().find(|name| {
             let identity = identities.get(&name.0);
             identity.is_some_and(|identity| mark(identity).as_ref() != Some(&self.record.token))
         });
@@ -172,19 +173,19 @@ impl Restore<'_, RestoreJob> {
         }
         let lost = self.lost().await?;
         let after = match lost.is_empty() {
-            true => job::in_state(&self.record, RestoreJobState::Naming),
+            true => job::in_state(&self.record, RestoreJobState::AssigningAliases),
             // These collections lost their replicas or were recreated by a stale controller. Restore them again.
             false => lost.iter().fold(self.record.clone(), |job, name| {
-                job::moved(&job, name, JobCollectionState::Making)
+                job::with_collection_state(&job, name, JobCollectionState::Restoring)
             }),
         };
         self.write(&after).await
     }
 
     async fn lost(&self) -> StepResult<Vec<CollectionName>> {
-        let view = self.context.survey(&self.scope).await?;
+        let view = self.context.read_cluster(&self.scope).await?;
         let uuids = self.context.uuids().await?;
-        Ok(job::lost(&view, &uuids, &self.record)?)
+        Ok(job::lost_collections(&view, &uuids, &self.record)?)
     }
 
     /// Removes the job's token from the restored collections and assigns their aliases; both steps are idempotent. The
@@ -197,19 +198,21 @@ impl Restore<'_, RestoreJob> {
             );
             return Err(StepError::Transient(why));
         }
-        for name in self.record.pieces.keys() {
+        for name in self.record.collections.keys() {
             self.ensure_current().await?;
             let client = &self.context.client;
-            let unmarked = client.unmark_collection(&name.0, MARK, APPLY_SECS).await;
+            let unmarked = client
+                .unmark_collection(&name.0, JOB_TOKEN_FIELD, APPLY_SECS)
+                .await;
             match unmarked {
                 // A client has already deleted the collection.
                 Err(error) if error.is_not_found() => {}
                 other => other.map_err(|error| qdrant_error(name, &error))?,
             }
         }
-        for (name, piece) in &self.record.pieces {
-            if let NameChange::Replace { .. } = piece.then {
-                self.replace(name, piece.subject()).await?;
+        for (name, piece) in &self.record.collections {
+            if let NameChange::Replace { .. } = piece.name_change {
+                self.replace(name, piece.existing_name()).await?;
             }
             self.alias(name, piece).await?;
         }
@@ -219,7 +222,7 @@ impl Restore<'_, RestoreJob> {
             event = events::RESTORE_DONE,
             by = self.record.by,
             "Restored {} collections from backup {}{}",
-            self.record.pieces.len(),
+            self.record.collections.len(),
             self.record.backup,
             self.record.in_store()
         );
@@ -274,20 +277,22 @@ impl Restore<'_, RestoreJob> {
 
     /// Creates the aliases of a restored collection.
     async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> StepResult<()> {
-        let wanted = match piece.then {
+        let desired = match piece.name_change {
             NameChange::Nothing => return Ok(()),
-            NameChange::Switch => return self.move_aliases(piece.subject(), name).await,
-            NameChange::Replace { .. } => vec![piece.subject().0.clone()],
+            NameChange::SwitchAlias => return self.move_aliases(piece.existing_name(), name).await,
+            NameChange::Replace { .. } => vec![piece.existing_name().0.clone()],
             // Another cluster's aliases are not restored, so do not read its backup, which may be gone by now.
-            NameChange::Name if self.record.source.is_some() => vec![piece.subject().0.clone()],
-            NameChange::Name => {
+            NameChange::TakeFreeName if self.record.source.is_some() => {
+                vec![piece.existing_name().0.clone()]
+            }
+            NameChange::TakeFreeName => {
                 // Create this alias first, so that the original name works even if the store is unreachable.
-                self.create_aliases(std::slice::from_ref(&piece.subject().0), name)
+                self.create_aliases(std::slice::from_ref(&piece.existing_name().0), name)
                     .await?;
                 self.former_aliases(&piece.from).await?
             }
         };
-        self.create_aliases(&wanted, name).await
+        self.create_aliases(&desired, name).await
     }
 
     /// The collection's aliases in the backup, except for names that are now in use.
@@ -351,6 +356,6 @@ enum Deletion {
 }
 
 fn mark(collection: &CollectionIdentity) -> Option<Token> {
-    let mark = collection.metadata.get(MARK)?.as_str()?;
+    let mark = collection.metadata.get(JOB_TOKEN_FIELD)?.as_str()?;
     Some(Token(mark.to_owned()))
 }

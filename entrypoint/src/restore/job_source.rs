@@ -1,7 +1,7 @@
 //! Points a manual restore at another cluster's store.
 
 use anyhow::{Result, anyhow};
-use planner::backup::restore::other_store::{located, store_to_read};
+use planner::backup::restore::other_store::{store_to_read, with_store_url};
 use planner::backup::restore::request::Refusal;
 use planner::records::RestoreJob;
 
@@ -17,7 +17,7 @@ impl RestoreContext {
             return Ok(self.clone());
         };
         let store = self.sources.open(&source.url);
-        let store = store.map_err(|refusal| anyhow!(located(&source.url, refusal.why())))?;
+        let store = store.map_err(|refusal| anyhow!(with_store_url(&source.url, refusal.why())))?;
         Ok(Self {
             backup_store: store.backups,
             other_store_job: Some(job.token.clone()),
@@ -47,8 +47,11 @@ impl Restore<'_, RestoreJob> {
         };
         match manifest {
             Ok(manifest) => Ok(BackupLookup::Usable(Box::new(manifest))),
-            Err(Refusal::Unread(why)) => Err(StepError::Transient(why)),
-            Err(refusal) => Ok(BackupLookup::Unusable(located(&source.url, refusal.why()))),
+            Err(Refusal::Unreadable(why)) => Err(StepError::Transient(why)),
+            Err(refusal) => Ok(BackupLookup::Unusable(with_store_url(
+                &source.url,
+                refusal.why(),
+            ))),
         }
     }
 }

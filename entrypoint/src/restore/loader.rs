@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use planner::backup::restore::replicas::{self, Load, LoadState, Loads};
+use planner::backup::restore::replicas::{self, LoadState, Loads, ReplicaLoad};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use qdrant_api::{Client, Cluster, Recovery};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::config::Secret;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::qdrant::other_qdrant::host_of_peer;
 use crate::restore::serve_file;
 
@@ -69,8 +69,8 @@ impl LoadOrder {
         let recovery = qdrant.recover_shard(&self.collection.0, self.shard.0, &from, timeout);
         match recovery.await {
             Ok(()) => LoadState::Loaded,
-            Err(error) if error.code().is_some() => LoadState::Failed(chain(&error)),
-            Err(error) => LoadState::Unknown(chain(&error)),
+            Err(error) if error.code().is_some() => LoadState::Failed(error_chain(&error)),
+            Err(error) => LoadState::Unknown(error_chain(&error)),
         }
     }
 }
@@ -136,7 +136,7 @@ impl ReplicaLoader {
             let is_new = matches!(state, None | Some(LoadState::Failed(_)));
             if is_new {
                 let (file, state) = (order.file.clone(), LoadState::Running);
-                loads.insert(order.shard, Load { file, state });
+                loads.insert(order.shard, ReplicaLoad { file, state });
             }
             is_new
         });
@@ -149,7 +149,7 @@ impl ReplicaLoader {
                 let file = order.file;
                 loader.loads.send_modify(|all| {
                     let loads = all.entry(key).or_default();
-                    loads.insert(order.shard, Load { file, state });
+                    loads.insert(order.shard, ReplicaLoad { file, state });
                 });
             });
         }

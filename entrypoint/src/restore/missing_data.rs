@@ -3,18 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::restore::decision::DecidedRestore;
-use planner::backup::restore::{everything, fallback};
+use planner::backup::restore::decision::RestoreChoice;
+use planner::backup::restore::{disaster_recovery, fallback};
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry};
 
 use super::driver::Restore;
-use super::lapse::GRACE_PERIOD;
 use super::outcome::{StepError, StepResult, transient};
-use crate::backup::catalog::{BackupCatalog, Reader};
-use crate::backup::{FileError, left_out};
+use super::retry::GRACE_PERIOD;
+use crate::backup::catalog::{BackupCatalog, CatalogSource};
+use crate::backup::{FileError, recovery_losses};
 use crate::events;
 use crate::qdrant::metadata;
 
@@ -25,7 +25,9 @@ const MAX_LISTED: usize = 20;
 impl Restore<'_, RestoreProgress> {
     /// Checks that every backup file needed for `next` can be opened. If not, records the failure and returns an error.
     pub(super) async fn ensure_data_exists(&self, next: &RestoreProgress) -> StepResult<()> {
-        let pending: BTreeSet<_> = everything::pending(next).into_iter().collect();
+        let pending: BTreeSet<_> = disaster_recovery::pending_collections(next)
+            .into_iter()
+            .collect();
         let sources: BTreeSet<BackupId> = pending.iter().map(|(backup, _)| *backup).collect();
         let (mut bad, mut first) = (BTreeSet::<(BackupId, CollectionName)>::new(), None);
         for backup in sources {
@@ -48,7 +50,7 @@ impl Restore<'_, RestoreProgress> {
             return Ok(());
         };
         self.count_failure(
-            everything::collections_failed(&self.record, bad),
+            disaster_recovery::collections_failed(&self.record, bad),
             backup,
             why,
         )
@@ -105,7 +107,7 @@ impl Restore<'_, RestoreProgress> {
             losses.entry(chosen.backup).or_default().insert(0, writes);
         }
         for (backup, all) in losses {
-            left_out::pin(&self.context.backup_store, backup, all.join("; ")).await?;
+            recovery_losses::pin(&self.context.backup_store, backup, all.join("; ")).await?;
         }
         Ok(())
     }
@@ -118,13 +120,13 @@ impl Restore<'_, RestoreProgress> {
             .await
             .map_err(|error| transient(&error))?;
         let decided = decision.is_some_and(|it| {
-            it.generation == record.generation && it.what == DecidedRestore::Use(chosen)
+            it.generation == record.generation && it.choice == RestoreChoice::UseBackup(chosen)
         });
         let running = context.oldest_qdrant();
-        let reader = Reader {
+        let reader = CatalogSource {
             backup_store: &context.backup_store,
-            ours: &self.scope.store,
-            running: &running,
+            store_id: &self.scope.store,
+            qdrant_version: &running,
         };
         let all = context
             .backup_store
@@ -138,14 +140,18 @@ impl Restore<'_, RestoreProgress> {
             .filter(|id| !decided || *id == chosen);
         catalog.read_new(reader, newer.collect()).await;
         // An unreadable backup may be the newest one. That does not matter if an operator chose the backup.
-        if let Some(why) = catalog.unread().filter(|_| !decided) {
+        if let Some(why) = catalog.first_read_error().filter(|_| !decided) {
             return Err(StepError::Transient(why));
         }
-        if fallback::shortfalls(catalog.seen(), record, decided).is_empty() {
+        if fallback::fallback_warnings(catalog.backups(), record, decided).is_empty() {
             return Ok(BTreeMap::new());
         }
         // An older backup may hold the collections that were left out.
         catalog.read_new(reader, all).await;
-        Ok(fallback::shortfalls(catalog.seen(), record, decided))
+        Ok(fallback::fallback_warnings(
+            catalog.backups(),
+            record,
+            decided,
+        ))
     }
 }

@@ -1,15 +1,15 @@
-//! Restores collections on the leader: all of them into a new cluster (disaster recovery, [`everything`]), or those
+//! Restores collections on the leader: all of them into a new cluster (disaster recovery, [`disaster_recovery`]), or those
 //! that an operator requested (manual restore, [`job`]).
 //!
 //! | module | responsibility |
 //! |---|---|
 //! | [`request`] | on any task: checks an operator's request and stores it in the cluster metadata |
 //! | [`driver`] | runs one step of either kind of restore |
-//! | [`everything`] | the steps of disaster recovery |
+//! | [`disaster_recovery`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
 //! | [`job`] | the steps of a manual restore |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
-//! | [`collection`], [`fill`], [`compare`] | creates one collection, loads its replicas and compares them |
+//! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
 //! | [`serve_file`], [`serve_other_store`] | serve backup files to the local Qdrant through the control port |
 //! | [`foreign_data`] | finds data that disaster recovery did not create |
@@ -18,7 +18,7 @@
 //! | [`sources`], [`job_source`] | a manual restore from another cluster's store |
 //! | [`context`] | access to the cluster, the backups and the restore record |
 //! | [`progress`] | bytes, rate and time left |
-//! | [`lapse`] | retries transient errors for a grace period |
+//! | [`retry`] | retries transient errors for a grace period |
 //! | [`outcome`] | the errors of a step |
 
 mod accept_loss;
@@ -28,18 +28,18 @@ mod coalesce;
 mod collection;
 mod compare;
 mod context;
+mod disaster_recovery;
 mod driver;
-mod everything;
-mod fill;
 mod foreign_data;
 mod job;
 mod job_source;
-mod lapse;
+mod load_replicas;
 pub(crate) mod loader;
 mod missing_data;
 mod outcome;
 mod progress;
 pub mod request;
+mod retry;
 pub(crate) mod serve_file;
 pub(crate) mod serve_other_store;
 pub(crate) mod sources;
@@ -53,19 +53,19 @@ use planner::records::JOB_KEY;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use self::context::{Baseline, RestoreContext};
+use self::context::{RecordAtStepStart, RestoreContext};
 use self::driver::Restore;
-use self::lapse::GRACE_PERIOD;
+use self::retry::GRACE_PERIOD;
 use self::sources::RestoreSources;
-use crate::backup::announced_wait::AnnouncedWait;
-use crate::backup::idle::Idle;
+use crate::backup::commit_watch::CommitWatch;
+use crate::backup::wait_log::WaitLog;
 use crate::config::{Config, RepairMode};
 use crate::events;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// The delay before a retry, and the polling interval while no restore is running.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -79,12 +79,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Restorer {
     context: RestoreContext,
     mode: RepairMode,
-    wait_log: AnnouncedWait,
+    wait_log: WaitLog,
     /// When the restore last made progress.
     stalled: Instant,
     /// Whether a manual restore was running when its record was last read.
     job_running: bool,
-    idle: Idle,
+    idle: CommitWatch,
 }
 
 enum Step {
@@ -101,7 +101,7 @@ impl Restorer {
         client: Client,
         prober: Prober,
         sources: RestoreSources,
-        shared_status: channel::Sender<SharedStatus>,
+        shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -110,7 +110,7 @@ impl Restorer {
                 backup_store: sources.own().clone(),
                 sources,
                 other_store_job: None,
-                shared_status,
+                shared_state,
                 leadership,
                 port: config.control_port,
                 key: config.qdrant.api_key.clone(),
@@ -119,10 +119,10 @@ impl Restorer {
                 notice: Default::default(),
             },
             mode: config.repair_mode,
-            wait_log: AnnouncedWait::default(),
+            wait_log: WaitLog::default(),
             stalled: Instant::now(),
             job_running: false,
-            idle: Idle::default(),
+            idle: CommitWatch::default(),
         }
     }
 
@@ -137,24 +137,29 @@ impl Restorer {
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,
-            Some(false) if self.idle.lasts(&self.context.shared_status) => return Ok(Step::Idle),
+            Some(false) if self.idle.is_unchanged(&self.context.shared_state) => {
+                return Ok(Step::Idle);
+            }
             Some(false) => {
-                let finished = everything::keep_finished(&self.context).await;
-                let baseline =
-                    match finished.and(Baseline::read(&self.context.client, JOB_KEY).await) {
-                        Ok(baseline) => baseline,
-                        // No restore is known to be running, so this is not worth a warning.
-                        Err(why) if !self.job_running => {
-                            tracing::debug!("Cannot check for a restore request: {why:#}");
-                            return Ok(Step::Idle);
-                        }
-                        Err(why) => return Err(why),
-                    };
+                let finished = disaster_recovery::keep_finished(&self.context).await;
+                let baseline = match finished
+                    .and(RecordAtStepStart::read(&self.context.client, JOB_KEY).await)
+                {
+                    Ok(baseline) => baseline,
+                    // No restore is known to be running, so this is not worth a warning.
+                    Err(why) if !self.job_running => {
+                        tracing::debug!("Cannot check for a restore request: {why:#}");
+                        return Ok(Step::Idle);
+                    }
+                    Err(why) => return Err(why),
+                };
                 let job = metadata::RESTORE_JOB.parse(baseline.value.clone())?;
-                let job = job.filter(|job| !job.is_over()).map(|job| (baseline, job));
+                let job = job
+                    .filter(|job| !job.has_ended())
+                    .map(|job| (baseline, job));
                 self.job_running = job.is_some();
                 if job.is_none() {
-                    self.idle.found_nothing();
+                    self.idle.record_no_request();
                     return Ok(Step::Idle);
                 }
                 job
@@ -170,7 +175,7 @@ impl Restorer {
             Some((baseline, record)) => {
                 Restore::step(&context.for_job(&record)?, scope, baseline, record, stalled).await?
             }
-            None => match everything::read_or_create_record(context, &scope).await? {
+            None => match disaster_recovery::read_or_create_record(context, &scope).await? {
                 Some((_, record)) if record.finished => return Ok(Step::Idle),
                 Some((baseline, record)) => {
                     Restore::step(context, scope, baseline, record, stalled).await?
@@ -197,19 +202,17 @@ impl Restorer {
         self.context.show(&what);
         let stalled = self.stalled.elapsed();
         self.alarm((stalled > STALL_TIMEOUT).then(|| format!("the restore is stuck: {what}")));
-        if self.wait_log.is_news(what.clone()) {
+        if self.wait_log.should_log(what.clone()) {
             tracing::warn!(event = events::RESTORE_WAITS, "{what}");
         }
     }
 
     fn alarm(&self, alarm: Option<String>) {
-        self.context
-            .shared_status
-            .send_if_modified(|shared_status| {
-                let changed = shared_status.status.restore.alarm != alarm;
-                shared_status.status.restore.alarm = alarm;
-                changed
-            });
+        self.context.shared_state.send_if_modified(|shared_state| {
+            let changed = shared_state.status.restore.alarm != alarm;
+            shared_state.status.restore.alarm = alarm;
+            changed
+        });
     }
 }
 

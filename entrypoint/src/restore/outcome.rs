@@ -4,7 +4,7 @@ use planner::names::CollectionName;
 use planner::obstacle::Obstacle;
 use planner::records::backup::ids::BackupId;
 
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// Why a step failed. Each variant carries a message for the operator.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub(super) enum StepError {
     /// Qdrant rejects the collection's configuration from the backup.
     Refused(String),
     /// A task has no room for the data. A manual restore is rolled back; disaster recovery retries the step.
-    NoRoom(String),
+    NoCapacity(String),
     /// This task read the backup's data and found it corrupt. This counts toward the backup's retry limit.
     Corrupt(BackupId, String),
 }
@@ -32,7 +32,7 @@ impl StepError {
             | Self::NeedsDecision(why)
             | Self::Superseded(why)
             | Self::Refused(why)
-            | Self::NoRoom(why)
+            | Self::NoCapacity(why)
             | Self::Corrupt(_, why) => why,
         }
     }
@@ -58,20 +58,20 @@ impl From<StepError> for anyhow::Error {
 }
 
 pub(super) fn transient(error: &(dyn std::error::Error + 'static)) -> StepError {
-    StepError::Transient(chain(error))
+    StepError::Transient(error_chain(error))
 }
 
 /// An error from Qdrant does not mean that the backup is corrupt: an older backup would fail in the same way.
 pub(super) fn qdrant_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
-    let why = format!("{name}: {}", chain(error));
-    match is_out_of_room(&why) {
-        true => StepError::NoRoom(why),
+    let why = format!("{name}: {}", error_chain(error));
+    match is_out_of_capacity(&why) {
+        true => StepError::NoCapacity(why),
         false => StepError::Transient(why),
     }
 }
 
 /// Whether Qdrant's error is one of the patches `disk-reserve` and `request-limits` about room, or ENOSPC.
-pub(super) fn is_out_of_room(error: &str) -> bool {
+pub(super) fn is_out_of_capacity(error: &str) -> bool {
     let signs = [
         "not enough disk space",
         "not enough memory mappings",

@@ -53,18 +53,18 @@ impl<'a> Progress<'a> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn enter(&self, name: &CollectionName, backup: BackupId, phase: Phase) {
+    pub(super) fn enter_phase(&self, name: &CollectionName, backup: BackupId, phase: Phase) {
         self.state().phases.insert(name.clone(), (phase, backup));
         self.show();
     }
 
-    pub(super) fn leave(&self, name: &CollectionName) {
+    pub(super) fn leave_phase(&self, name: &CollectionName) {
         self.state().phases.remove(name);
         self.show();
     }
 
     /// Adds a replica of `bytes` to the total to load. `replicas` is the replica count of its shard.
-    pub(super) fn expect(&self, bytes: u64, replicas: usize) {
+    pub(super) fn add_to_total(&self, bytes: u64, replicas: usize) {
         let mut state = self.state();
         state.first_load.get_or_insert_with(Instant::now);
         state.total = state.total.saturating_add(bytes);
@@ -106,10 +106,10 @@ impl<'a> Progress<'a> {
         let leadership = self.context.leadership.borrow();
         let others = leadership.iter().flat_map(|leader| &leader.peers);
         let mut served: BTreeMap<_, _> = others
-            .map(|(id, peer)| (*id, peer.details.served.unwrap_or(0)))
+            .map(|(id, peer)| (*id, peer.details.backup_bytes_served.unwrap_or(0)))
             .collect();
-        let us = self.context.shared_status.borrow().status.peer_id;
-        served.extend(us.map(|us| (us, self.context.backup_store.served())));
+        let us = self.context.shared_state.borrow().status.peer_id;
+        served.extend(us.map(|us| (us, self.context.backup_store.bytes_served())));
         served
     }
 }

@@ -24,7 +24,7 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 
 use crate::backup::{BackupStore, FileError, FileReader};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// The route of [`FileServer::serve`]. It is a wildcard so that this module, not the router, rejects invalid paths.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
@@ -54,19 +54,19 @@ pub(crate) fn path(
     shard: ShardId,
     peer: PeerId,
 ) -> String {
-    let file = layout::payload(index, shard, peer);
+    let file = layout::shard_file_path(index, shard, peer);
     format!("{ROOT}{}/{file}", layout::backup_folder(backup))
 }
 
 /// Parses the URL path of a backup file. Returns `None` unless it has exactly the form that [`path`] produces.
-pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
+pub(super) fn parse_path(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
     let below = text.strip_prefix(ROOT)?;
-    let folder = [layout::SETS, "backups"]
+    let folder = [layout::BACKUPS_FOLDER, "backups"]
         .iter()
         .find_map(|name| below.strip_prefix(name))?;
     let (backup, file) = folder.strip_prefix('/')?.split_once('/')?;
     let backup = backup.parse().ok()?;
-    let Some(BackupEntry::Payload(index, shard, peer)) = BackupEntry::of(file) else {
+    let Some(BackupEntry::ShardFile(index, shard, peer)) = BackupEntry::of(file) else {
         return None;
     };
     path(backup, index, shard, peer)
@@ -99,7 +99,7 @@ enum NotServed {
         listed: u64,
     },
     #[error("cannot read the records of the backup: {0}")]
-    Unread(String),
+    Unreadable(String),
     #[error(transparent)]
     File(#[from] FileError),
 }
@@ -113,14 +113,14 @@ impl NotServed {
             Self::InvalidManifest(_) | Self::Gone { .. } | Self::OtherSize { .. } => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
-            Self::Unread(_) | Self::File(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unreadable(_) | Self::File(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
 
 impl IntoResponse for NotServed {
     fn into_response(self) -> Response {
-        let (code, line) = (self.code(), format!("{}\n", chain(&self)));
+        let (code, line) = (self.code(), format!("{}\n", error_chain(&self)));
         match code {
             StatusCode::SERVICE_UNAVAILABLE => (code, [(RETRY_AFTER, LATER)], line).into_response(),
             _ => (code, line).into_response(),
@@ -140,7 +140,7 @@ impl FileServer {
 
     /// Lets tests use shorter timeouts.
     #[cfg(test)]
-    pub(super) fn with(backup_store: BackupStore, wait: Duration, idle: Duration) -> Self {
+    pub(super) fn with_timeouts(backup_store: BackupStore, wait: Duration, idle: Duration) -> Self {
         Self {
             backup_store,
             wait,
@@ -155,7 +155,12 @@ impl FileServer {
             Err(refused) => {
                 // Do not let requests for arbitrary paths flood the log.
                 if !matches!(refused, NotServed::Name) {
-                    tracing::warn!(event = events::BACKUP_NOT_LENT, path, "{}", chain(&refused));
+                    tracing::warn!(
+                        event = events::BACKUP_NOT_LENT,
+                        path,
+                        "{}",
+                        error_chain(&refused)
+                    );
                 }
                 return refused.into_response();
             }
@@ -173,21 +178,21 @@ impl FileServer {
     }
 
     async fn open(&self, path: &str) -> Result<FileReader, NotServed> {
-        let (backup, index, shard, peer) = named(path).ok_or(NotServed::Name)?;
+        let (backup, index, shard, peer) = parse_path(path).ok_or(NotServed::Name)?;
         self.ensure_not_deleted(backup).await?;
         let manifest: BackupManifest =
             match self.backup_store.read(backup, BackupEntry::Manifest).await {
-                RecordRead::Good(manifest) => manifest,
+                RecordRead::Valid(manifest) => manifest,
                 RecordRead::Absent => {
                     let place = self.backup_store.describe().to_owned();
                     return Err(NotServed::NoManifest { backup, place });
                 }
-                RecordRead::Refused(refusal) => return Err(refusal.into()),
-                RecordRead::Unread(why) => return Err(NotServed::Unread(why)),
+                RecordRead::Invalid(refusal) => return Err(refusal.into()),
+                RecordRead::Unreadable(why) => return Err(NotServed::Unreadable(why)),
             };
         let listed = entry(&manifest, index, shard, peer).ok_or_else(|| NotServed::NotListed {
             backup,
-            file: layout::payload(index, shard, peer),
+            file: layout::shard_file_path(index, shard, peer),
         })?;
         // Free the manifest now: it may be large, and the wait for a read slot may be long.
         drop(manifest);
@@ -215,7 +220,7 @@ impl FileServer {
         match self.backup_store.deletion(backup).await {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(NotServed::Deleted { backup, why }),
-            Err(error) => Err(NotServed::Unread(error.to_string())),
+            Err(error) => Err(NotServed::Unreadable(error.to_string())),
         }
     }
 }
@@ -242,7 +247,7 @@ async fn stream_file(
 ) {
     let path = file.path().to_owned();
     loop {
-        let (piece, failed) = match file.piece().await {
+        let (piece, failed) = match file.next_bytes().await {
             Ok(None) => {
                 let bytes = file.size();
                 return tracing::info!(
@@ -253,7 +258,7 @@ async fn stream_file(
             }
             Ok(Some(piece)) => (Ok(piece), None),
             Err(error) => {
-                let why = chain(&error);
+                let why = error_chain(&error);
                 (Err(error), Some(why))
             }
         };

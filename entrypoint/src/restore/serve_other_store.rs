@@ -6,7 +6,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use planner::backup::restore::other_store::{located, store_to_serve};
+use planner::backup::restore::other_store::{store_to_serve, with_store_url};
 use planner::backup::restore::request::Refusal;
 use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
@@ -17,7 +17,7 @@ use super::serve_file::{self, FileServer, ROOT};
 use super::sources::RestoreSources;
 use crate::backup::BackupStore;
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::qdrant::metadata;
 
 pub(crate) const ROUTE: &str = "/v1/restores/{*file}";
@@ -32,7 +32,7 @@ pub(super) fn path(job: &Token, file: &str) -> String {
 fn parse(path: &str) -> Option<(Token, BackupId, String)> {
     let (job, file) = path.strip_prefix(PREFIX)?.split_once('/')?;
     let file = format!("{ROOT}{file}");
-    let (backup, ..) = serve_file::named(&file)?;
+    let (backup, ..) = serve_file::parse_path(&file)?;
     Some((job.into(), backup, file))
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn serve(sources: &RestoreSources, qdrant: &Client, path: &str)
     match store_of_job(sources, qdrant, &job, backup).await {
         Ok(store) => FileServer::new(store).serve(&file).await,
         Err(error) => {
-            let why = chain(&error);
+            let why = error_chain(&error);
             tracing::warn!(event = events::BACKUP_NOT_LENT, path, "{why}");
             (error.code(), format!("{why}\n")).into_response()
         }
@@ -70,7 +70,12 @@ async fn store_of_job(
     let store = sources.open(&source.url)?;
     match store.manifest(source, backup).await {
         Ok(_) => Ok(store.backups),
-        Err(Refusal::Unread(why)) => Err(RequestError::Unread(located(&source.url, &why))),
-        Err(refusal) => Err(RequestError::NotFound(located(&source.url, refusal.why()))),
+        Err(Refusal::Unreadable(why)) => {
+            Err(RequestError::Unreadable(with_store_url(&source.url, &why)))
+        }
+        Err(refusal) => Err(RequestError::NotFound(with_store_url(
+            &source.url,
+            refusal.why(),
+        ))),
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::backup::BackupStore;
 use crate::config::{Aws, Config, Secret, StoreUrl};
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::records::{StoreRecordError, StoreRecords};
 use crate::store::{self, Op, StoreError, StoreHandle};
 
@@ -75,7 +75,7 @@ impl RestoreSources {
             Some((cached, _)) if cached.url == url => cached.clone(),
             _ => {
                 let store = store::open_read_only(&url, &self.aws)
-                    .map_err(|error| Refusal::Conflict(chain(&error)))?;
+                    .map_err(|error| Refusal::Conflict(error_chain(&error)))?;
                 OtherStore {
                     url,
                     own_url: self.own.describe().to_owned(),
@@ -104,26 +104,26 @@ async fn close_when_idle(cache: Weak<Cache>) {
 
 impl OtherStore {
     /// Reads the store's ID, which identifies the cluster that it belongs to.
-    pub(super) async fn identify(&self) -> Result<SourceStore, Refusal> {
+    pub(super) async fn read_store_id(&self) -> Result<SourceStore, Refusal> {
         let mut records = StoreRecords::new(self.records.clone(), "restore".into());
         let cluster = match records.store_id().await {
             Ok(cluster) => cluster,
             Err(StoreRecordError::Store(
                 StoreError::NotADirectory { .. } | StoreError::NoBucket { .. },
             )) => None,
-            Err(error) => return Err(Refusal::Unread(chain(&error))),
+            Err(error) => return Err(Refusal::Unreadable(error_chain(&error))),
         };
         other_store::source_store(self.backups.describe(), cluster, &self.own_url)
     }
 
-    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::Unread`] is worth a retry.
+    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::Unreadable`] is worth a retry.
     pub(super) async fn manifest(
         &self,
         source: &SourceStore,
         backup: BackupId,
     ) -> Result<BackupManifest, Refusal> {
         // Check the store's identity first, or a missing mount would be reported as a deleted backup.
-        self.identify().await?;
+        self.read_store_id().await?;
         let manifest = self.backups.manifest(backup).await;
         let tombstone = self.backups.tombstone(backup).await;
         let manifest = other_store::restorable_manifest(source, backup, manifest, tombstone)?;
@@ -146,7 +146,7 @@ impl OtherStore {
                 "no configured password opens the backup repository in the source store; set \
                  ENTRYPOINT_RESTORE_PASSWORD on every task to the source cluster's ENTRYPOINT_BACKUP_PASSWORD"
             }
-            Err(error) => return Err(Refusal::Unread(chain(&error))),
+            Err(error) => return Err(Refusal::Unreadable(error_chain(&error))),
         };
         Err(Refusal::Conflict(why.to_owned()))
     }

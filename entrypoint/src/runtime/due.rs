@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use planner::alarms::stalls::{DueWork, LIMIT};
+use planner::alarms::stalls::{DueWork, MAX_LATENESS};
 
 /// A piece of work that raises `job_stalled` if it makes no progress.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ impl Due {
         Self {
             work: work.to_string(),
             advanced,
-            limit: LIMIT,
+            limit: MAX_LATENESS,
             reason: reason.to_string(),
         }
     }
@@ -43,7 +43,7 @@ impl Due {
         DueWork {
             job,
             work: &self.work,
-            idle: self.advanced.map(|at| now.saturating_duration_since(at)),
+            idle_for: self.advanced.map(|at| now.saturating_duration_since(at)),
             limit: self.limit,
             reason: &self.reason,
         }

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use planner::alarms::Raised;
-use planner::alarms::stalls::{Duty, Stalls};
+use planner::alarms::ActiveAlarm;
+use planner::alarms::stalls::{JobExpectation, StallTracker};
 use planner::ids::{PeerId, TaskId};
 use planner::repair::cluster_view::{Peer, WaitingTask};
 use tokio::sync::watch;
@@ -32,11 +32,11 @@ pub(crate) struct LeaderContext {
     /// The service's tasks that are not Raft peers.
     pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
     /// The desired task definition as `family:revision`, if known.
-    pub wanted_revision: Option<String>,
+    pub desired_revision: Option<String>,
     /// The id of the primary deployment.
     pub deployment: Option<String>,
     /// The service's desired task count.
-    pub wanted_tasks: usize,
+    pub desired_tasks: usize,
     /// Whether the service's desired state comes from the ECS API.
     pub from_ecs: bool,
     /// Whether ECS has no room to start a task of the desired revision until another task stops.
@@ -94,7 +94,7 @@ pub(crate) struct JobDriver<T = LeaderContext> {
 #[derive(Default)]
 struct Board {
     due: BTreeMap<&'static str, Vec<Due>>,
-    stalls: Stalls,
+    stalls: StallTracker,
     observed: Option<Instant>,
 }
 
@@ -172,11 +172,11 @@ impl<T: Send + Sync + 'static> JobDriver<T> {
 
     /// Returns `job_stalled` if a job has stalled. The reconcile loop calls this in every iteration, so it does not
     /// depend on any job. No time counts while the jobs are `excused`.
-    pub(crate) fn alarm(&self, excused: bool) -> Option<Raised> {
+    pub(crate) fn alarm(&self, excused: bool) -> Option<ActiveAlarm> {
         let duty = match (self.leadership.borrow().is_some(), excused) {
-            (false, _) => Duty::Follower,
-            (true, true) => Duty::Excused,
-            (true, false) => Duty::Leader,
+            (false, _) => JobExpectation::Follower,
+            (true, true) => JobExpectation::LeaderOnHold,
+            (true, false) => JobExpectation::Leader,
         };
         let (board, now) = (&mut *lock(&self.board), now());
         let passed = now.saturating_duration_since(board.observed.replace(now).unwrap_or(now));

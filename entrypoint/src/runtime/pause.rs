@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::log::printable::short_line;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
+const KEY: MetadataKey<Record> = MetadataKey::unversioned("entrypoint.pause");
 /// The maximum duration of an operator's pause. To pause the controller for longer, renew the pause.
-pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How many characters of the owner and of the reason appear in messages.
-pub(crate) const SHOWN: usize = 1000;
+pub(crate) const MAX_SHOWN_CHARS: usize = 1000;
 /// The end of the reason of a pause whose record is invalid.
 const UNTIL_RESUMED: &str = "run `entrypoint resume` to clear it";
 
@@ -58,7 +58,7 @@ pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, 
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         return Err(PauseError::Invalid("a pause needs an owner and a reason"));
     }
-    if request.seconds == 0 || request.seconds > LONGEST.as_secs() {
+    if request.seconds == 0 || request.seconds > MAX_DURATION.as_secs() {
         return Err(PauseError::Invalid(
             "a pause must last between one second and seven days",
         ));
@@ -77,7 +77,7 @@ pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, 
 }
 
 /// Resumes the controller if it is paused.
-pub(crate) async fn end(client: &Client) -> Result<(), PauseError> {
+pub(crate) async fn resume(client: &Client) -> Result<(), PauseError> {
     Ok(KEY.delete(client).await?)
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn read(client: &Client) -> Result<Option<Pause>, MetadataError
 }
 
 /// Whether the controller is paused. Also true if the pause cannot be read from Qdrant.
-pub(crate) async fn may_hold(client: &Client) -> bool {
+pub(crate) async fn may_be_paused(client: &Client) -> bool {
     !matches!(read(client).await, Ok(None))
 }
 
@@ -114,10 +114,10 @@ fn in_force(
         Ok(record) => Ok(record
             .filter(|record| record.until > now)
             .map(|record| Pause {
-                owner: short_line(&record.owner, SHOWN),
+                owner: short_line(&record.owner, MAX_SHOWN_CHARS),
                 reason: format!(
                     "{} (until {})",
-                    short_line(&record.reason, SHOWN),
+                    short_line(&record.reason, MAX_SHOWN_CHARS),
                     record.until
                 ),
             })),

@@ -24,9 +24,9 @@ pub trait BlobWriter: Send {
     /// Makes the blob durable, then visible under its key. Never replaces an existing blob.
     ///
     /// # Errors
-    /// [`StoreError::AlreadyExists`] if another writer published the key first. If [`StoreError::is_unclear`], the blob
+    /// [`StoreError::AlreadyExists`] if another writer published the key first. If [`StoreError::may_have_succeeded`], the blob
     /// may have been published: read it back and compare. After any other error, this writer has published nothing.
-    fn finish(self: Box<Self>) -> Result<Stored, StoreError>;
+    fn finish(self: Box<Self>) -> Result<StoredBlob, StoreError>;
 }
 
 /// A sequential reader for one blob.
@@ -43,7 +43,7 @@ pub trait BlobReader: Send {
 
 /// The size and checksum of a blob, as recorded in a backup manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredBlob {
     /// Size in bytes.
     pub size: u64,
     /// Checksum of the entire blob.
@@ -52,7 +52,7 @@ pub struct Stored {
 
 /// One entry of a blob listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedBlob {
     /// The blob's key, relative to the store root.
     pub key: Key,
     /// Size in bytes.
@@ -74,12 +74,12 @@ pub struct Leftover {
 
 /// Accumulates the size and SHA-256 of a byte stream.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sum {
+pub(crate) struct StreamDigest {
     hash: sha2::Sha256,
     size: u64,
 }
 
-impl Sum {
+impl StreamDigest {
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.size = self.size.saturating_add(bytes.len() as u64);
@@ -89,8 +89,8 @@ impl Sum {
         self.size
     }
 
-    pub(crate) fn done(self) -> Stored {
-        Stored {
+    pub(crate) fn finish(self) -> StoredBlob {
+        StoredBlob {
             size: self.size,
             sha256: Sha256(self.hash.finalize().into()),
         }
@@ -104,13 +104,13 @@ impl Sum {
 pub fn read_through<E: From<StoreError>>(
     reader: &mut dyn BlobReader,
     mut each: impl FnMut(&[u8]) -> Result<(), E>,
-) -> Result<Stored, E> {
+) -> Result<StoredBlob, E> {
     let mut buffer = vec![0; CHUNK];
-    let mut sum = Sum::default();
+    let mut sum = StreamDigest::default();
     loop {
         let length = reader.read(&mut buffer)?;
         let Some(bytes) = buffer.get(..length).filter(|bytes| !bytes.is_empty()) else {
-            return Ok(sum.done());
+            return Ok(sum.finish());
         };
         sum.add(bytes);
         each(bytes)?;
@@ -165,12 +165,12 @@ mod tests {
 
     #[test]
     fn the_checksum_does_not_depend_on_chunk_boundaries() {
-        let mut sum = Sum::default();
+        let mut sum = StreamDigest::default();
         for part in ["a", "", "bc"] {
             sum.add(part.as_bytes());
         }
         assert_eq!(sum.size(), 3);
-        let stored = sum.done();
+        let stored = sum.finish();
         assert_eq!((stored.size, stored.sha256), (3, sha256(b"abc")));
     }
 }

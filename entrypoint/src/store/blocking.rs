@@ -18,7 +18,7 @@ const STACK: usize = 512 * 1024;
 
 /// A store operation that has not returned yet, reported in the status and in alarms.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stuck {
+pub struct HungCall {
     /// The operation in progress.
     pub op: Op,
     /// The key or prefix.
@@ -32,7 +32,7 @@ pub struct Stuck {
 pub(crate) struct Call {
     pub(super) op: Op,
     pub(super) path: String,
-    pub(super) asked: Instant,
+    pub(super) requested_at: Instant,
     timeout: Duration,
     /// The maximum wait for a free thread. If `None`, that wait counts toward the timeout of the first step.
     queue: Option<Duration>,
@@ -43,7 +43,7 @@ impl Call {
         Self {
             op,
             path: path.to_owned(),
-            asked: Instant::now(),
+            requested_at: Instant::now(),
             timeout,
             queue: None,
         }
@@ -57,8 +57,8 @@ impl Call {
         }
     }
 
-    pub(super) fn left(&self) -> Duration {
-        self.timeout.saturating_sub(self.asked.elapsed())
+    pub(super) fn time_left(&self) -> Duration {
+        self.timeout.saturating_sub(self.requested_at.elapsed())
     }
 
     pub(super) fn crashed(&self) -> StoreError {
@@ -72,19 +72,19 @@ impl Call {
         StoreError::Timeout {
             op: self.op,
             path: self.path.clone(),
-            after: self.asked.elapsed(),
+            after: self.requested_at.elapsed(),
         }
     }
 
     pub(crate) fn not_begun(&self, why: NotBegun) -> StoreError {
         match why {
-            NotBegun::Hung(other) | NotBegun::Occupied(Some(other)) => StoreError::Busy {
+            NotBegun::Hung(other) | NotBegun::NoFreeThread(Some(other)) => StoreError::Busy {
                 op: self.op,
                 path: self.path.clone(),
                 hung: other.op,
                 since: other.since,
             },
-            NotBegun::Occupied(None) => self.no_answer(),
+            NotBegun::NoFreeThread(None) => self.no_answer(),
             NotBegun::Thread(source) => StoreError::Thread { source },
         }
     }
@@ -94,9 +94,9 @@ impl Call {
 #[derive(Debug)]
 pub(crate) enum NotBegun {
     /// Another job is past its deadline.
-    Hung(Stuck),
+    Hung(HungCall),
     /// No thread became free in time. Holds one of the running jobs, or `None` if all jobs have just finished.
-    Occupied(Option<Stuck>),
+    NoFreeThread(Option<HungCall>),
     Thread(std::io::Error),
 }
 
@@ -114,7 +114,7 @@ impl Progress {
     }
 
     /// Suspends the timeout while the job waits for its caller rather than for the store.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn suspend_timeout(&self) {
         *lock(&self.step) = None;
     }
 
@@ -127,28 +127,28 @@ impl Progress {
     }
 
     /// The current step. Its duration is zero while the timeout is suspended.
-    pub(crate) fn step(&self) -> Stuck {
+    pub(crate) fn step(&self) -> HungCall {
         let step = *lock(&self.step);
-        Stuck {
+        HungCall {
             op: step.map_or(self.call.op, |(op, _)| op),
             path: self.call.path.clone(),
             since: step.map_or(Duration::ZERO, |(_, began)| began.elapsed()),
         }
     }
 
-    fn stuck(&self) -> Option<Stuck> {
+    fn hung_calls(&self) -> Option<HungCall> {
         Some(self.step()).filter(|step| step.since >= self.call.timeout)
     }
 
     /// Awaits `event`, but fails as soon as one step of the job exceeds the timeout.
-    pub(crate) async fn watch<T>(&self, event: impl Future<Output = T>) -> Result<T, Stuck> {
+    pub(crate) async fn watch<T>(&self, event: impl Future<Output = T>) -> Result<T, HungCall> {
         tokio::pin!(event);
         loop {
             let left = self.call.timeout.saturating_sub(self.step().since);
             if let Ok(done) = timeout(left, &mut event).await {
                 return Ok(done);
             }
-            if let Some(stuck) = self.stuck() {
+            if let Some(stuck) = self.hung_calls() {
                 return Err(stuck);
             }
         }
@@ -189,7 +189,7 @@ impl Pool {
     }
 
     /// Creates a pool with one long-lived thread, so that records can be written even when spawning threads fails.
-    pub(crate) fn resident(name: &'static str) -> Self {
+    pub(crate) fn with_permanent_thread(name: &'static str) -> Self {
         Self {
             resident: Some(Mutex::default()),
             ..Self::new(name, 1)
@@ -197,9 +197,9 @@ impl Pool {
     }
 
     /// The jobs that are past their deadline now.
-    pub(crate) fn stuck(&self) -> Vec<Stuck> {
+    pub(crate) fn hung_calls(&self) -> Vec<HungCall> {
         let running = lock(&self.running);
-        running.iter().filter_map(|job| job.stuck()).collect()
+        running.iter().filter_map(|job| job.hung_calls()).collect()
     }
 
     /// Starts `work` once a thread is free. Fails immediately if all threads are hung.
@@ -259,19 +259,19 @@ impl Pool {
     }
 
     async fn slot(&self, call: &Call) -> Result<Slot, NotBegun> {
-        let mut hung = self.stuck();
+        let mut hung = self.hung_calls();
         if hung.len() >= self.size {
             return Err(NotBegun::Hung(hung.swap_remove(0)));
         }
-        let longest = call.queue.unwrap_or_else(|| call.left());
+        let longest = call.queue.unwrap_or_else(|| call.time_left());
         let Ok(Ok(permit)) = timeout(longest, Arc::clone(&self.free).acquire_owned()).await else {
-            return Err(match self.stuck().into_iter().next() {
+            return Err(match self.hung_calls().into_iter().next() {
                 Some(hung) => NotBegun::Hung(hung),
-                None => NotBegun::Occupied(lock(&self.running).first().map(|job| job.step())),
+                None => NotBegun::NoFreeThread(lock(&self.running).first().map(|job| job.step())),
             });
         };
         // Start the clock before spawning, so that a thread that is never scheduled counts as hung.
-        let began = call.queue.map_or(call.asked, |_| Instant::now());
+        let began = call.queue.map_or(call.requested_at, |_| Instant::now());
         let progress = Arc::new(Progress {
             call: call.clone(),
             step: Mutex::new(Some((call.op, began))),

@@ -327,7 +327,7 @@ pub enum StoreError {
 impl StoreError {
     /// Whether the failed write may have taken effect or still may. If `false`, it definitely had no effect.
     #[must_use]
-    pub const fn is_unclear(&self) -> bool {
+    pub const fn may_have_succeeded(&self) -> bool {
         matches!(self, Self::Indeterminate { .. } | Self::Crashed { .. })
     }
 
@@ -446,10 +446,18 @@ mod tests {
 
     #[test]
     fn only_unclassified_errors_make_a_write_indeterminate() {
-        assert!(of(Errno::EIO).after_sending(Op::Put).is_unclear());
-        assert!(of(Errno::ETIMEDOUT).after_sending(Op::Put).is_unclear());
-        assert!(!of(Errno::EROFS).after_sending(Op::Put).is_unclear());
-        assert!(!of(Errno::ENOSPC).after_sending(Op::Put).is_unclear());
+        assert!(of(Errno::EIO).after_sending(Op::Put).may_have_succeeded());
+        assert!(
+            of(Errno::ETIMEDOUT)
+                .after_sending(Op::Put)
+                .may_have_succeeded()
+        );
+        assert!(!of(Errno::EROFS).after_sending(Op::Put).may_have_succeeded());
+        assert!(
+            !of(Errno::ENOSPC)
+                .after_sending(Op::Put)
+                .may_have_succeeded()
+        );
     }
 
     #[test]

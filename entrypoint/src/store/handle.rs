@@ -52,8 +52,8 @@ impl StoreHandle {
             place: store.describe(),
             deadline,
             store,
-            reader: Pool::resident("store-read"),
-            writer: Pool::resident("store-write"),
+            reader: Pool::with_permanent_thread("store-read"),
+            writer: Pool::with_permanent_thread("store-write"),
         };
         Self {
             shared: Arc::new(shared),
@@ -74,10 +74,10 @@ impl StoreHandle {
 
     /// The calls that are past their deadline: at most one read and one write.
     #[cfg(test)]
-    fn stuck(&self) -> Vec<super::Stuck> {
+    fn stuck(&self) -> Vec<super::HungCall> {
         [&self.shared.reader, &self.shared.writer]
             .into_iter()
-            .flat_map(Pool::stuck)
+            .flat_map(Pool::hung_calls)
             .collect()
     }
 
@@ -117,7 +117,7 @@ impl StoreHandle {
     /// Async version of [`Store::create`].
     ///
     /// # Errors
-    /// Any store error; [`StoreError::is_unclear`] indicates whether the write may have taken effect. Returns
+    /// Any store error; [`StoreError::may_have_succeeded`] indicates whether the write may have taken effect. Returns
     /// [`StoreError::StillPending`] without starting if an earlier write has not returned.
     pub(crate) async fn create(
         &self,
@@ -171,7 +171,7 @@ impl StoreHandle {
             .await;
         match begun.map_err(|why| call.not_begun(why)) {
             Ok(job) => {
-                let (left, answer) = (call.left(), job.answer);
+                let (left, answer) = (call.time_left(), job.answer);
                 PendingWrite { call, answer }.wait(left).await
             }
             Err(StoreError::Busy {

@@ -23,9 +23,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 pub use crate::config::store_key::{BadKey, Key, Prefix};
-pub use blob::{BlobReader, BlobWriter, Leftover, Listed, Stored, read_through, sha256};
-pub(crate) use blob::{Sum, remove_leftovers};
-pub(crate) use blocking::Stuck;
+pub use blob::{BlobReader, BlobWriter, Leftover, ListedBlob, StoredBlob, read_through, sha256};
+pub(crate) use blob::{StreamDigest, remove_leftovers};
+pub(crate) use blocking::HungCall;
 pub use directory::DirectoryStore;
 pub use error::{Op, StoreError};
 pub(crate) use handle::{StoreHandle, Write};
@@ -66,7 +66,7 @@ pub(crate) trait Cipher: Send + Sync {
 
 /// A storage backend. Every call blocks, possibly forever; use [`StoreHandle`] from async code.
 ///
-/// If a write fails with an error for which [`StoreError::is_unclear`] is true, it may have taken effect or still may:
+/// If a write fails with an error for which [`StoreError::may_have_succeeded`] is true, it may have taken effect or still may:
 /// read the key to find out. Any other error means that nothing was written.
 ///
 /// Blobs are published atomically. An unfinished blob is invisible to [`Store::blobs`] and [`Store::blob`].
@@ -166,7 +166,7 @@ pub trait Store: Send + Sync {
     fn blobs(
         &self,
         prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+        each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError>;
 
     /// Makes `key` durable, in case its writer died after publishing it but before syncing the directory. Does not

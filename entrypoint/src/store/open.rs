@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::read_only::ReadOnlyStore;
 use super::{DirectoryStore, S3Store, Store, StoreError};
 use crate::config::partition;
-use crate::config::{Aws, Secret, StoreUrl, Word};
+use crate::config::{AsciiWord, Aws, Secret, StoreUrl};
 
 /// Creates the store for `url` without any I/O, so it is safe to call from async code.
 ///
@@ -27,9 +27,9 @@ pub(crate) fn open_read_only(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>
 
 /// The variables passed to the S3 client, limited to those that the configuration reference documents.
 fn variables(aws: &Aws) -> Vec<(String, String)> {
-    let word = |word: &Option<Word>| word.as_ref().map(|word| word.as_str().to_owned());
+    let word = |word: &Option<AsciiWord>| word.as_ref().map(|word| word.as_str().to_owned());
     // The client supports only amazonaws.com, so other AWS partitions need an explicit endpoint.
-    let region = aws.region.as_ref().map(Word::as_str);
+    let region = aws.region.as_ref().map(AsciiWord::as_str);
     let other_partition = region.filter(|region| partition::domain_of(region).is_some());
     let endpoint =
         word(&aws.s3_endpoint).or(other_partition.map(|region| partition::endpoint("s3", region)));

@@ -18,7 +18,7 @@ pub(crate) fn decide<T>(
         })
 }
 
-pub(crate) fn fits(place: &str, size: u64, limit: usize) -> Result<(), StoreError> {
+pub(crate) fn check_size(place: &str, size: u64, limit: usize) -> Result<(), StoreError> {
     let limit = limit as u64;
     if size > limit {
         let path = place.into();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store, StoreError,
+    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, Op, Prefix, Store, StoreError,
 };
 
 /// A store wrapper that forwards reads to the inner store and refuses all other calls.
@@ -67,7 +67,7 @@ impl Store for ReadOnlyStore {
     fn blobs(
         &self,
         prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+        each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         self.0.blobs(prefix, each).map_err(read_error)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use planner::ids::{GenerationId, StoreId, TaskId};
-use planner::observation::{Generation, ReadCleanShutdown, Store};
+use planner::observation::{Generation, ObservedCleanShutdown, Store};
 use planner::observed::Observed;
 use planner::records::backup::layout;
 use planner::records::{
@@ -108,7 +108,7 @@ impl StoreRecords {
     }
 
     /// The store's URL, for use in messages.
-    pub(crate) fn place(&self) -> &str {
+    pub(crate) fn url(&self) -> &str {
         self.store.describe()
     }
 
@@ -124,7 +124,7 @@ impl StoreRecords {
     }
 
     /// Reads the whole store and also returns the heartbeat counter in this task's own record.
-    pub(crate) async fn census(&mut self) -> (Observed<Store>, Option<u64>) {
+    pub(crate) async fn read_all(&mut self) -> (Observed<Store>, Option<u64>) {
         self.read_with_timeout(Depth::Full).await
     }
 
@@ -139,7 +139,7 @@ impl StoreRecords {
         let unknown = |why| (Observed::Unknown(why), None);
         match tokio::time::timeout(limit, self.read(depth)).await {
             Ok(Ok((store, own))) => (Observed::Known(store), own),
-            Ok(Err(error)) => unknown(crate::log::chain(&error)),
+            Ok(Err(error)) => unknown(crate::log::error_chain(&error)),
             Err(_) => unknown(format!("reading the store timed out after {limit:?}")),
         }
     }
@@ -209,10 +209,10 @@ impl StoreRecords {
             members,
             own_heartbeat_seen: own == Some(self.heartbeat) && self.heartbeat > 0,
             backups,
-            ended: None,
+            clean_shutdown: None,
         };
         if depth == Depth::Full {
-            store.ended = self.ended(&store, newest.as_ref()).await?;
+            store.clean_shutdown = self.ended(&store, newest.as_ref()).await?;
         }
         Ok((store, own))
     }
@@ -234,33 +234,37 @@ impl StoreRecords {
         &self,
         store: &Store,
         newest: Option<&Newest>,
-    ) -> Result<Option<ReadCleanShutdown>, StoreRecordError> {
+    ) -> Result<Option<ObservedCleanShutdown>, StoreRecordError> {
         let Some(formed) = store.formed() else {
             return Ok(None);
         };
         let key = generation_key(formed.generation.number, END)?;
-        let Some(end) = self.record::<CleanShutdown>(&key).await? else {
+        let Some(record) = self.record::<CleanShutdown>(&key).await? else {
             return Ok(None);
         };
-        let name = end.backup.to_string();
+        let name = record.backup.to_string();
         let mut is_newest = matches!(newest, Some(Newest::Backup(newest)) if *newest == name);
         if is_newest {
-            let tombstone = format!("{}/{name}/{}", layout::SETS, layout::TOMBSTONE);
+            let tombstone = format!("{}/{name}/{}", layout::BACKUPS_FOLDER, layout::TOMBSTONE);
             is_newest = self.store.read(&Key::new(tombstone)?).await?.is_none();
         }
-        Ok(Some(ReadCleanShutdown { end, is_newest }))
+        Ok(Some(ObservedCleanShutdown { record, is_newest }))
     }
 
     /// Finds the newest complete backup. This takes one listing and usually one manifest read.
     async fn newest_backup(&self) -> Result<Option<Newest>, StoreRecordError> {
-        let folders = match self.store.folders(&Prefix::new(layout::SETS)?).await {
+        let folders = match self
+            .store
+            .folders(&Prefix::new(layout::BACKUPS_FOLDER)?)
+            .await
+        {
             Ok(folders) => folders,
             // If there are too many directories to list, assume that backups exist.
             Err(StoreError::TooMany { .. }) => return Ok(Some(Newest::Unlisted)),
             Err(error) => return Err(error.into()),
         };
         for folder in folders.iter().rev() {
-            let manifest = format!("{}/{folder}/{}", layout::SETS, layout::MANIFEST);
+            let manifest = format!("{}/{folder}/{}", layout::BACKUPS_FOLDER, layout::MANIFEST);
             match self.store.read(&Key::new(manifest)?).await {
                 Ok(None) => {}
                 // Only the manifest's existence matters here, and it may exceed the size limit for records.
@@ -272,9 +276,13 @@ impl StoreRecords {
         }
         // Double-check that there are no manifests. Overlooking one could bootstrap an empty cluster instead of
         // restoring the backup.
-        let manifests = folders
-            .iter()
-            .map(|folder| Key::new(format!("{}/{folder}/{}", layout::SETS, layout::MANIFEST)));
+        let manifests = folders.iter().map(|folder| {
+            Key::new(format!(
+                "{}/{folder}/{}",
+                layout::BACKUPS_FOLDER,
+                layout::MANIFEST
+            ))
+        });
         self.ensure_deleted(&manifests.collect::<Result<Vec<_>, _>>()?)
             .await?;
         Ok(None)
@@ -349,7 +357,7 @@ impl StoreRecords {
     }
 
     /// Renews the lease that gives this task the exclusive right to start the next cluster generation.
-    pub(crate) async fn renew(
+    pub(crate) async fn renew_lease(
         &mut self,
         generation: &GenerationId,
         heartbeat: u64,
@@ -364,7 +372,7 @@ impl StoreRecords {
     }
 
     /// Creates the store's identity if it has none, and returns the stored identity.
-    pub(crate) async fn identify(
+    pub(crate) async fn ensure_identity(
         &mut self,
         service: &str,
         stack: Option<&str>,
@@ -417,12 +425,12 @@ impl StoreRecords {
 
     /// Records that the claimed generation has formed a cluster. Returns the existing outcome if a different one was
     /// recorded first.
-    pub(crate) async fn form(
+    pub(crate) async fn record_formed(
         &mut self,
         formed: &ClusterIdentity,
     ) -> Result<Option<ClaimOutcome>, StoreRecordError> {
         let outcome = ClaimOutcome::Formed(ClusterIdentity {
-            complete: false,
+            reached_initial_size: false,
             ..formed.clone()
         });
         self.create(
@@ -433,7 +441,7 @@ impl StoreRecords {
     }
 
     /// Creates this generation's clean-shutdown record. Returns the existing record if a different one exists.
-    pub(crate) async fn end(
+    pub(crate) async fn record_clean_shutdown(
         &mut self,
         end: &CleanShutdown,
     ) -> Result<Option<CleanShutdown>, StoreRecordError> {

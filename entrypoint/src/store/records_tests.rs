@@ -28,10 +28,10 @@ fn formed(number: u64, token: &str) -> ClusterIdentity {
         store_id: "s".into(),
         generation: generation(number, token),
         previous: None,
-        founder: PeerId(7),
-        complete: true,
+        bootstrapper: PeerId(7),
+        reached_initial_size: true,
         survivors: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     }
 }
@@ -41,14 +41,14 @@ fn claim_of(task: &str) -> Claim {
     Claim {
         format: FORMAT,
         token: Token::from(task),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
         task: task.into(),
         uri: format!("http://{task}:1/"),
         previous: None,
         stack: None,
         survivors: Default::default(),
         missing: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
     }
 }
 
@@ -79,7 +79,7 @@ async fn an_unused_store_is_known_to_be_empty() {
     // `Some(false)` means that the absence of backups was checked, not assumed.
     let empty = Store {
         backups: Some(false),
-        ended: None,
+        clean_shutdown: None,
         ..Store::default()
     };
     assert_eq!(look(&mut records(dir.path(), "a")).await, empty);
@@ -95,13 +95,13 @@ async fn one_claim_and_one_outcome_win() {
     assert!(a.claim(1, &claim_of("a")).await.unwrap().is_none());
     let other = b.claim(1, &claim_of("b")).await.unwrap();
     assert_eq!(other.unwrap().task, TaskId::from("a"));
-    a.renew(&one, 5).await.unwrap();
-    assert_eq!(look(&mut b).await.undecided().unwrap().1.lease, Some(5));
+    a.renew_lease(&one, 5).await.unwrap();
+    assert_eq!(look(&mut b).await.open_claim().unwrap().1.lease, Some(5));
     assert!(b.abandon(1, "too slow").await.unwrap().is_none());
-    let existing = a.form(&formed(1, "a")).await.unwrap().unwrap();
+    let existing = a.record_formed(&formed(1, "a")).await.unwrap().unwrap();
     assert!(matches!(existing, ClaimOutcome::Abandoned { .. }));
     let seen = look(&mut a).await;
-    assert!(seen.formed().is_none() && seen.undecided().is_none());
+    assert!(seen.formed().is_none() && seen.open_claim().is_none());
     assert_eq!(seen.next_number(), 2);
 }
 
@@ -110,8 +110,8 @@ async fn the_lease_of_another_token_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
     let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));
     a.claim(1, &claim_of("a")).await.unwrap();
-    b.renew(&generation(1, "b"), 9).await.unwrap();
-    assert_eq!(look(&mut a).await.undecided().unwrap().1.lease, None);
+    b.renew_lease(&generation(1, "b"), 9).await.unwrap();
+    assert_eq!(look(&mut a).await.open_claim().unwrap().1.lease, None);
 }
 
 #[tokio::test]
@@ -119,11 +119,11 @@ async fn a_formed_record_is_stored_without_the_complete_flag() {
     let dir = tempfile::tempdir().unwrap();
     let mut a = records(dir.path(), "a");
     a.claim(1, &claim_of("a")).await.unwrap();
-    assert!(a.form(&formed(1, "a")).await.unwrap().is_none());
+    assert!(a.record_formed(&formed(1, "a")).await.unwrap().is_none());
     assert_eq!(
         look(&mut a).await.formed(),
         Some(&ClusterIdentity {
-            complete: false,
+            reached_initial_size: false,
             ..formed(1, "a")
         })
     );
@@ -161,7 +161,7 @@ async fn an_emptied_store_is_detected_despite_cached_records() {
     let root = dir.path().join("store");
     let mut a = records(&root, "a");
     a.claim(1, &claim_of("a")).await.unwrap();
-    a.form(&formed(1, "a")).await.unwrap();
+    a.record_formed(&formed(1, "a")).await.unwrap();
     assert!(look(&mut a).await.formed().is_some());
     std::fs::remove_dir_all(root.join("generations")).unwrap();
     assert!(look(&mut a).await.formed().is_none());
@@ -222,12 +222,12 @@ async fn a_census_returns_our_heartbeat_and_omits_removed_members() {
     let dir = tempfile::tempdir().unwrap();
     let (mut us, mut other) = (records(dir.path(), "us"), records(dir.path(), "other"));
     let mut beside = us.second_handle();
-    assert_eq!(beside.census().await.1, None, "nothing was written yet");
+    assert_eq!(beside.read_all().await.1, None, "nothing was written yet");
     for heartbeat in 1..=2 {
         us.heartbeat(member(NodeState::Member), Duration::ZERO)
             .await
             .unwrap();
-        assert_eq!(beside.census().await.1, Some(heartbeat));
+        assert_eq!(beside.read_all().await.1, Some(heartbeat));
     }
     other
         .heartbeat(member(NodeState::Member), Duration::ZERO)
@@ -250,7 +250,7 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     let dir = tempfile::tempdir().unwrap();
     let mut a = records(dir.path(), "a");
     a.claim(1, &claim_of("a")).await.unwrap();
-    a.form(&formed(1, "a")).await.unwrap();
+    a.record_formed(&formed(1, "a")).await.unwrap();
     let end = CleanShutdown {
         format: FORMAT,
         generation: generation(1, "a"),
@@ -258,18 +258,21 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
         peer: PeerId(7),
         task: "a".into(),
     };
-    assert_eq!(look(&mut a).await.ended, None);
-    assert_eq!(a.end(&end).await.unwrap(), None);
+    assert_eq!(look(&mut a).await.clean_shutdown, None);
+    assert_eq!(a.record_clean_shutdown(&end).await.unwrap(), None);
     // A retry after a lost response succeeds, but a different record is rejected.
-    assert_eq!(a.end(&end).await.unwrap(), None);
+    assert_eq!(a.record_clean_shutdown(&end).await.unwrap(), None);
     let other = CleanShutdown {
         peer: PeerId(8),
         ..end.clone()
     };
-    assert_eq!(a.end(&other).await.unwrap().as_ref(), Some(&end));
+    assert_eq!(
+        a.record_clean_shutdown(&other).await.unwrap().as_ref(),
+        Some(&end)
+    );
     let is_newest = async |records: &mut StoreRecords| {
-        let ended = look(records).await.ended.unwrap();
-        assert_eq!(ended.end, end);
+        let ended = look(records).await.clean_shutdown.unwrap();
+        assert_eq!(ended.record, end);
         ended.is_newest
     };
     assert!(!is_newest(&mut a).await, "its backup does not exist");
@@ -293,8 +296,8 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     assert!(!is_newest(&mut a).await, "its backup is being deleted");
     // A clean-shutdown record no longer counts once a later generation has formed a cluster.
     a.claim(2, &claim_of("a")).await.unwrap();
-    a.form(&formed(2, "a")).await.unwrap();
-    assert_eq!(look(&mut a).await.ended, None);
+    a.record_formed(&formed(2, "a")).await.unwrap();
+    assert_eq!(look(&mut a).await.clean_shutdown, None);
 }
 
 /// Simulates a bucket just after versioning is enabled, where new objects are listed but briefly unreadable.
@@ -303,7 +306,7 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
     let dir = tempfile::tempdir().unwrap();
     let mut writes = records(dir.path(), "a");
     writes.claim(1, &claim_of("a")).await.unwrap();
-    writes.form(&formed(1, "a")).await.unwrap();
+    writes.record_formed(&formed(1, "a")).await.unwrap();
     writes
         .heartbeat(member(NodeState::Member), Duration::ZERO)
         .await

@@ -1,10 +1,12 @@
-//! Evaluates the alarm conditions of `planner::alarms::standing` against this task's status.
+//! Evaluates the alarm conditions of `planner::alarms::conditions` against this task's status.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
-use planner::alarms::Raised;
-use planner::alarms::standing::{backup_overdue, canary_fails, copies_missing, node_silent};
+use planner::alarms::ActiveAlarm;
+use planner::alarms::conditions::{
+    backup_overdue, canary_fails, node_unreachable, replicas_missing,
+};
 use planner::capacity::scale_out;
 use planner::records::backup::ids::BackupId;
 
@@ -13,8 +15,8 @@ use crate::runtime::status::Status;
 
 /// Returns the disk and memory alarms. If the number of local `replicas` is known, each says whether more tasks can
 /// help.
-pub(crate) fn resources(status: &Status, replicas: Option<usize>) -> Vec<Raised> {
-    let mut alarms = status.seen.resource_alarms.clone();
+pub(crate) fn resources(status: &Status, replicas: Option<usize>) -> Vec<ActiveAlarm> {
+    let mut alarms = status.observations.resource_alarms.clone();
     if let Some(advice) = replicas.map(scale_out::advice) {
         for alarm in &mut alarms {
             alarm.text = format!("{}; {advice}", alarm.text);
@@ -24,21 +26,27 @@ pub(crate) fn resources(status: &Status, replicas: Option<usize>) -> Vec<Raised>
 }
 
 /// Returns the other active alarms. `interval` is the backup interval, or `None` if backups are disabled.
-pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
-    let seen = &status.seen;
+pub(crate) fn standing(
+    status: &Status,
+    interval: Option<Duration>,
+    now: Timestamp,
+) -> Vec<ActiveAlarm> {
+    let seen = &status.observations;
     let mut alarms = Vec::new();
     let peers = seen.peers.iter().flat_map(|peers| peers.iter());
-    alarms.extend(peers.filter_map(|(id, peer)| node_silent(*id, peer)));
+    alarms.extend(peers.filter_map(|(id, peer)| node_unreachable(*id, peer)));
     alarms.extend(
         status
             .controller
-            .repair
+            .under_replication
             .since
-            .and_then(|since| copies_missing(since.elapsed())),
+            .and_then(|since| replicas_missing(since.elapsed())),
     );
-    if let (Some(interval), Some(filled), Some(kept)) =
-        (interval, status.controller.filled, &status.backups.kept)
-    {
+    if let (Some(interval), Some(filled), Some(kept)) = (
+        interval,
+        status.controller.has_shards_since,
+        &status.backups.summary,
+    ) {
         let now = u64::try_from(now.as_second()).unwrap_or_default();
         let age = |id: BackupId| Duration::from_secs(now.saturating_sub(id.time().unix()));
         alarms.extend(backup_overdue(
@@ -83,7 +91,7 @@ mod tests {
     const ALARM_DELAY: Duration = Duration::from_secs(5);
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn peer(lasted: Duration, ending: bool) -> Peer {
+    fn peer(lasted: Duration, is_stopping: bool) -> Peer {
         Peer {
             liveness: Liveness::Unsure {
                 why: UnsureReason::TooSoon,
@@ -92,10 +100,10 @@ mod tests {
             zone: Some("a".into()),
             voter: true,
             uri: "http://10.0.0.7:6335".to_owned(),
-            leaving: false,
+            draining: false,
             task: None,
             details: NodeDetails {
-                ending,
+                is_stopping,
                 ..NodeDetails::default()
             },
         }
@@ -109,7 +117,7 @@ mod tests {
     #[test]
     fn a_disk_alarm_advises_more_tasks_only_if_they_can_take_a_replica() {
         let mut status = shared_status().status;
-        status.seen.resource_alarms = vec![Raised::new(AlarmName::DiskHigh, "full")];
+        status.observations.resource_alarms = vec![ActiveAlarm::new(AlarmName::DiskHigh, "full")];
         let text = |replicas| resources(&status, replicas).remove(0).text;
         assert_eq!(text(None), "full");
         assert!(text(Some(1)).starts_with("full; more tasks cannot help"));
@@ -121,18 +129,18 @@ mod tests {
     fn a_killed_node_raises_an_alarm_within_seconds_and_a_stopping_node_does_not() {
         let mut status = shared_status().status;
         let now = Timestamp::now();
-        for (lasted, ending, raised) in [(4, false, false), (6, false, true), (60, true, false)] {
-            let unreachable = peer(Duration::from_secs(lasted), ending);
-            status.seen.peers = Some(Arc::new([(PeerId(7), unreachable)].into()));
+        for (lasted, stopping, raised) in [(4, false, false), (6, false, true), (60, true, false)] {
+            let unreachable = peer(Duration::from_secs(lasted), stopping);
+            status.observations.peers = Some(Arc::new([(PeerId(7), unreachable)].into()));
             let expected: &[AlarmName] = if raised {
                 &[AlarmName::NodeSilent]
             } else {
                 &[]
             };
-            assert_eq!(names(&status, now), expected, "{lasted} {ending}");
+            assert_eq!(names(&status, now), expected, "{lasted} {stopping}");
         }
         let first = standing(&status, None, now);
-        status.seen.peers = None;
+        status.observations.peers = None;
         assert_eq!(
             names(&status, now),
             first.iter().map(|a| a.name).collect::<Vec<_>>()
@@ -193,9 +201,9 @@ mod tests {
             ("backup list unknown", Some(20), None, false),
         ] {
             let mut status = shared_status().status;
-            status.controller.filled =
+            status.controller.has_shards_since =
                 minutes_filled.map(|minutes| Instant::now() - MINUTE * minutes);
-            status.backups.kept = kept;
+            status.backups.summary = kept;
             let expected = Vec::from_iter(overdue.then_some(AlarmName::BackupOverdue));
             assert_eq!(names(&status, now), expected, "{case}");
             assert!(
@@ -224,13 +232,13 @@ mod tests {
     #[test]
     fn missing_replicas_raise_an_alarm_after_a_delay() {
         let mut status = shared_status().status;
-        status.controller.repair = Default::default();
-        status.controller.repair.observe(false);
+        status.controller.under_replication = Default::default();
+        status.controller.under_replication.observe(false);
         assert_eq!(names(&status, Timestamp::now()), []);
-        status.controller.repair.since = Instant::now().checked_sub(ALARM_DELAY);
+        status.controller.under_replication.since = Instant::now().checked_sub(ALARM_DELAY);
         assert_eq!(names(&status, Timestamp::now()), [AlarmName::CopiesMissing]);
-        status.controller.repair.observe(true);
+        status.controller.under_replication.observe(true);
         assert_eq!(names(&status, Timestamp::now()), []);
-        assert!(status.controller.repair.last.unwrap() >= ALARM_DELAY);
+        assert!(status.controller.under_replication.last.unwrap() >= ALARM_DELAY);
     }
 }

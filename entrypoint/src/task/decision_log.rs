@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use planner::alarms::{Raised, Severity};
+use planner::alarms::{ActiveAlarm, Severity};
 use planner::decision::{Action, Decision, NotReady, QuarantineReason, Reason};
-use planner::observation::{Child, Dns, Observation, Probe, Store};
+use planner::observation::{Dns, Observation, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::ClaimOutcome;
 use serde_json::{Value, json};
@@ -12,21 +12,21 @@ use serde_json::{Value, json};
 use crate::events;
 
 /// Returns the decision record: one iteration's decision and observations as a JSON object.
-pub(crate) fn decision(seen: &Observation, decision: &Decision) -> Value {
+pub(crate) fn decision(observation: &Observation, decision: &Decision) -> Value {
     json!({
         "phase": decision.phase.to_string(),
         "action": action(&decision.action),
-        "reason": reason(seen, decision),
+        "reason": reason(observation, decision),
         "alarms": decision.alarms.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "ready": decision.ready.as_ref().err().map(NotReady::to_string),
-        "observed": observed(seen),
+        "observed": observed(observation),
     })
 }
 
 /// Returns the reason for the decision. While Qdrant is starting, appends the error from the last request to Qdrant.
-pub(crate) fn reason(seen: &Observation, decision: &Decision) -> String {
-    match (&decision.reason, &seen.child) {
-        (Reason::QdrantStarting, Child::Running(Observed::Unknown(why))) => {
+pub(crate) fn reason(observation: &Observation, decision: &Decision) -> String {
+    match (&decision.reason, &observation.qdrant_process) {
+        (Reason::QdrantStarting, QdrantProcess::Running(Observed::Unknown(why))) => {
             format!("{}: {why}", decision.reason)
         }
         (reason, _) => reason.to_string(),
@@ -39,11 +39,11 @@ fn action(action: &Action) -> String {
         Action::Claim { number, .. } => format!("claim generation {number}"),
         Action::RepeatClaim => "repeat the claim".to_owned(),
         Action::Abandon { number, .. } => format!("abandon the claim to generation {number}"),
-        Action::Form => "form the generation".to_owned(),
-        Action::Settle(formed) => {
+        Action::FormGeneration => "form the generation".to_owned(),
+        Action::RecordMembership(formed) => {
             format!("become a member of generation {}", formed.generation.number)
         }
-        Action::StartFounder => "start Qdrant to bootstrap the cluster".to_owned(),
+        Action::StartBootstrap => "start Qdrant to bootstrap the cluster".to_owned(),
         Action::StartJoiner { via, .. } => format!("start Qdrant to join through {via}"),
         Action::StartMember => "start Qdrant with its existing data".to_owned(),
         Action::ClaimRecovery { number, .. } => {
@@ -57,8 +57,10 @@ fn action(action: &Action) -> String {
         Action::FinishRejoin { formed, .. } => {
             format!("finish rejoining generation {}", formed.generation.number)
         }
-        Action::Publish(formed) => format!("publish generation {}", formed.generation.number),
-        Action::Recreate(formed) => {
+        Action::PublishIdentity(formed) => {
+            format!("publish generation {}", formed.generation.number)
+        }
+        Action::RecreateRecords(formed) => {
             format!(
                 "re-create the records of generation {}",
                 formed.generation.number
@@ -66,7 +68,7 @@ fn action(action: &Action) -> String {
         }
         Action::FinishRestore => "record that the restore has finished".to_owned(),
         Action::RequestRaftSnapshot => "request a Raft snapshot".to_owned(),
-        Action::Kill => "kill Qdrant".to_owned(),
+        Action::KillQdrant => "kill Qdrant".to_owned(),
         Action::Discard(_) => "delete Qdrant's local files".to_owned(),
         Action::Quarantine(QuarantineReason::Superseded { newer }) => {
             format!(
@@ -89,8 +91,8 @@ fn action(action: &Action) -> String {
     }
 }
 
-fn observed(seen: &Observation) -> Value {
-    let disk = &seen.disk;
+fn observed(observation: &Observation) -> Value {
+    let disk = &observation.disk;
     json!({
         "disk": {
             "stage": disk.label.as_ref().map(|label| format!("{:?}", label.stage).to_lowercase()),
@@ -98,32 +100,32 @@ fn observed(seen: &Observation) -> Value {
             "collections": disk.collections,
             "aside": disk.quarantined,
         },
-        "store": match &seen.store {
+        "store": match &observation.store {
             Observed::Known(store) => stored(store),
             Observed::Unknown(why) => json!({ "unknown": why }),
         },
-        "dns": match &seen.dns {
+        "dns": match &observation.dns {
             Dns::NotConfigured => json!("not configured"),
-            Dns::Arrived(addresses) => json!(addresses),
+            Dns::Resolved(addresses) => json!(addresses),
             Dns::Failed(why) => json!({ "failed": why }),
         },
-        "peers": seen
+        "peers": observation
             .peers
             .iter()
             .map(|(address, probe)| (address.to_string(), peer(probe)))
             .collect::<BTreeMap<_, _>>(),
-        "qdrant": match &seen.child {
-            Child::Stopped => json!("stopped"),
-            Child::Backoff(why) => json!({ "resting": why }),
-            Child::Running(Observed::Unknown(why)) => json!({ "starting": why }),
-            Child::Running(Observed::Known(qdrant)) => json!({
+        "qdrant": match &observation.qdrant_process {
+            QdrantProcess::Stopped => json!("stopped"),
+            QdrantProcess::Backoff(why) => json!({ "resting": why }),
+            QdrantProcess::Running(Observed::Unknown(why)) => json!({ "starting": why }),
+            QdrantProcess::Running(Observed::Known(qdrant)) => json!({
                 "peer_id": qdrant.peer_id,
-                "leads": qdrant.leads,
+                "leads": qdrant.is_leader,
                 "has_leader": qdrant.has_leader,
                 "is_voter": qdrant.is_voter,
                 "peers": qdrant.peers.len(),
                 "ready": qdrant.ready,
-                "commits": qdrant.commits,
+                "commits": qdrant.can_commit,
             }),
         },
     })
@@ -174,23 +176,23 @@ fn without_digits(text: &str) -> String {
 
 /// Logs changes between iterations, so that a persistent state is logged only once.
 #[derive(Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct DecisionLog {
     last_logged: Option<(String, String, String)>,
-    alarms: Vec<Raised>,
+    alarms: Vec<ActiveAlarm>,
     ready: bool,
     failure: Option<String>,
     store: BTreeMap<&'static str, String>,
 }
 
-impl Journal {
+impl DecisionLog {
     /// Logs the decision, alarms and readiness if they changed, and returns whether the decision changed. `record` is
     /// the result of [`decision`]; `alarms` includes those of the background jobs.
-    pub(crate) fn decided(
+    pub(crate) fn log_decision(
         &mut self,
-        seen: &Observation,
+        observation: &Observation,
         decided: &Decision,
         record: &Value,
-        alarms: Vec<Raised>,
+        alarms: Vec<ActiveAlarm>,
     ) -> bool {
         let kind = std::mem::discriminant(&decided.reason);
         // Compare reasons by variant, because some contain a counter that changes in every iteration.
@@ -201,7 +203,7 @@ impl Journal {
         );
         let changed = self.last_logged.as_ref() != Some(&now);
         if changed {
-            let (reason, is_routine) = (reason(seen, decided), decided.alarms.is_empty());
+            let (reason, is_routine) = (reason(observation, decided), decided.alarms.is_empty());
             let with_record = !is_routine || tracing::enabled!(tracing::Level::DEBUG);
             tracing::info!(
                 event = events::DECISION,
@@ -231,21 +233,21 @@ impl Journal {
             tracing::info!(event = events::READY, "Task is ready for traffic");
             self.ready = true;
         }
-        if let Observed::Known(_) = seen.store {
+        if let Observed::Known(_) = observation.store {
             self.store("read the store", None);
-        } else if let Observed::Unknown(why) = &seen.store {
+        } else if let Observed::Unknown(why) = &observation.store {
             self.store("read the store", Some(why.clone()));
         }
         changed
     }
 
     /// Records a successful action, so that the next failure is logged again.
-    pub(crate) fn acted(&mut self) {
+    pub(crate) fn log_action(&mut self) {
         self.failure = None;
     }
 
     /// Logs a failed action. Repeated failures that differ only in numbers, such as durations, are logged once.
-    pub(crate) fn failed(&mut self, what: &Action, why: &str) {
+    pub(crate) fn log_failure(&mut self, what: &Action, why: &str) {
         let what = action(what);
         let same = format!("{what}: {}", without_digits(why));
         if self.failure.as_ref() != Some(&same) {

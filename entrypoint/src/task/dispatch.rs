@@ -7,14 +7,14 @@ use std::time::Instant;
 use planner::decision::{Decision, Phase};
 use planner::ids::{GenerationId, PeerId};
 use planner::membership::memory::ElapsedTime;
-use planner::observation::{Child as ChildView, Observation};
+use planner::observation::{Observation, QdrantProcess as ChildView};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NodeReport, NodeState};
 use planner::repair::cluster_view::Peer;
 use qdrant_api::ClusterInfo;
 
-use crate::backup::worker::BackupCall;
+use crate::backup::worker::BackupAssignment;
 use crate::repair::{self, PeerObservations};
 use crate::runtime::leader::LeaderContext;
 
@@ -24,53 +24,55 @@ impl Task {
     /// Updates peer liveness on every member. On a healthy leader, also publishes the context for the leader jobs.
     pub(super) fn dispatch(
         &mut self,
-        seen: &Observation,
+        observation: &Observation,
         decision: &Decision,
         passed: ElapsedTime,
         heartbeats: bool,
     ) {
-        let (ChildView::Running(Observed::Known(qdrant)), Some(listed), Some(generation)) =
-            (&seen.child, self.qdrant.last(), &decision.generation)
-        else {
+        let (ChildView::Running(Observed::Known(qdrant)), Some(cluster_info), Some(generation)) = (
+            &observation.qdrant_process,
+            self.qdrant.last_cluster_info(),
+            &decision.generation,
+        ) else {
             self.leadership.send_replace(None);
-            self.watch.blind();
+            self.peer_watch.interrupt();
             self.publish_peers(None);
-            match seen.child {
+            match observation.qdrant_process {
                 // Qdrant is running but did not respond, which may be transient.
                 ChildView::Running(_) => {
-                    self.calls.hear(None);
-                    self.orders.hear(None);
+                    self.current_backup.update(None);
+                    self.current_verification.update(None);
                 }
                 _ => {
-                    self.calls.end();
-                    self.orders.end();
+                    self.current_backup.cancel();
+                    self.current_verification.cancel();
                 }
             }
             return;
         };
-        let peers = self.watch.observe(PeerObservations {
-            step: (passed.time <= self.settings.gap).then_some(passed.time),
+        let peers = self.peer_watch.observe(PeerObservations {
+            elapsed: (passed.time <= self.settings.max_iteration_gap).then_some(passed.time),
             generation,
-            listed,
-            seen,
+            cluster_info,
+            observation,
             heartbeats,
         });
         self.publish_peers(Some(&peers));
         let healthy_leader = decision.phase == Phase::Member
             && decision.state == NodeState::Member
-            && self.memory.verified
-            && qdrant.leads
+            && self.membership.verified
+            && qdrant.is_leader
             && self.health.fault().is_none()
-            && qdrant.commits != Some(false)
+            && qdrant.can_commit != Some(false)
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         // The leader takes its assignments from its own node report, as the other tasks do.
-        let own = self.shared_status.borrow().status.report();
-        let own_order = own.details.verification.order.clone();
+        let own = self.shared_state.borrow().status.report();
+        let own_order = own.details.verification.assignment.clone();
         let local_peer = {
             let zone = self.identity.zone.as_deref();
             let mut details = own.details;
             // The report is that of the previous iteration, in which Qdrant may not have run yet.
-            details.health.unloaded = self.unloaded_replicas();
+            details.health.unloaded_replicas = self.unloaded_replicas();
             crate::runtime::cluster::local_peer(
                 &self.settings.task,
                 zone,
@@ -79,56 +81,61 @@ impl Task {
             )
         };
         let service = &self.settings.service;
-        let leads = healthy_leader.then_some(own.backup);
-        let call = current_backup(leads, listed, seen, service, generation);
+        let leads = healthy_leader.then_some(own.running_backup);
+        let call = current_backup(leads, cluster_info, observation, service, generation);
         let ordered = match leads {
             Some(_) => own_order,
-            None => leader(listed, seen, service, generation)
-                .and_then(|leader| leader.details.verification.order.clone()),
+            None => leader(cluster_info, observation, service, generation)
+                .and_then(|leader| leader.details.verification.assignment.clone()),
         };
-        let ordered = ordered.filter(|order| order.peer == PeerId(listed.peer_id));
-        let known = decision.state == NodeState::Member && self.memory.verified;
-        let closed_to_clients = self.shared_status.borrow().status.shut.is_some();
-        match known && (!self.ending || closed_to_clients) {
-            true => self.calls.hear(call),
-            false => self.calls.end(),
+        let ordered = ordered.filter(|order| order.peer == PeerId(cluster_info.peer_id));
+        let known = decision.state == NodeState::Member && self.membership.verified;
+        let closed_to_clients = self.shared_state.borrow().status.closed_at.is_some();
+        match known && (!self.is_stopping || closed_to_clients) {
+            true => self.current_backup.update(call),
+            false => self.current_backup.cancel(),
         }
-        match known && !self.ending {
-            true => self.orders.hear(ordered),
-            false => self.orders.end(),
+        match known && !self.is_stopping {
+            true => self.current_verification.update(ordered),
+            false => self.current_verification.cancel(),
         }
         if closed_to_clients {
             // The leader jobs have no work once Qdrant is closed to clients for the final backup.
             return;
         }
-        let began = seen.disk.label.as_ref().is_some_and(|label| label.restore);
-        let restoring = began && qdrant.restored != Observed::Known(true);
-        let ids = listed.peers.keys().map(|id| PeerId(*id)).collect();
-        let waiting_tasks = repair::service_view::waiting_tasks(seen, service, &ids);
-        let others = repair::service_view::node_reports(seen, service);
-        let wanted = repair::service_view::wanted(&self.settings.task, &local_peer.details, others);
+        let began = observation
+            .disk
+            .label
+            .as_ref()
+            .is_some_and(|label| label.restore);
+        let restoring = began && qdrant.is_restore_finished != Observed::Known(true);
+        let ids = cluster_info.peers.keys().map(|id| PeerId(*id)).collect();
+        let waiting_tasks = repair::service_view::waiting_tasks(observation, service, &ids);
+        let others = repair::service_view::node_reports(observation, service);
+        let desired =
+            repair::service_view::desired_state(&self.settings.task, &local_peer.details, others);
         self.leadership.send_replace(
             healthy_leader.then_some(LeaderContext {
                 local_peer,
                 peers,
                 waiting_tasks,
-                wanted_revision: wanted.revision,
-                deployment: wanted.deployment,
-                from_ecs: wanted.from_ecs,
-                at_capacity: wanted.at_capacity,
+                desired_revision: desired.revision,
+                deployment: desired.deployment,
+                from_ecs: desired.from_ecs,
+                at_capacity: desired.at_capacity,
                 restoring,
-                wanted_tasks: usize::try_from(wanted.tasks.unwrap_or(self.config.cluster_size))
+                desired_tasks: usize::try_from(desired.tasks.unwrap_or(self.config.cluster_size))
                     .unwrap_or(usize::MAX),
                 at: Instant::now(),
-                fresh_for: self.settings.gap,
+                fresh_for: self.settings.max_iteration_gap,
             }),
         );
     }
 
     /// Stores the peers for the metrics and the status page, without notifying the status watchers.
     fn publish_peers(&self, peers: Option<&BTreeMap<PeerId, Peer>>) {
-        self.shared_status.send_if_modified(|shared_status| {
-            shared_status.status.seen.peers = peers.cloned().map(Arc::new);
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.status.observations.peers = peers.cloned().map(Arc::new);
             false
         });
     }
@@ -139,12 +146,13 @@ impl Task {
 fn current_backup(
     leads: Option<Option<BackupId>>,
     listed: &ClusterInfo,
-    seen: &Observation,
+    observation: &Observation,
     service: &str,
     generation: &GenerationId,
-) -> Option<BackupCall> {
-    let backup = leads.unwrap_or_else(|| leader(listed, seen, service, generation)?.backup)?;
-    Some(BackupCall {
+) -> Option<BackupAssignment> {
+    let backup = leads
+        .unwrap_or_else(|| leader(listed, observation, service, generation)?.running_backup)?;
+    Some(BackupAssignment {
         backup,
         generation: generation.clone(),
         peer: PeerId(listed.peer_id),
@@ -154,12 +162,14 @@ fn current_backup(
 /// Returns the node report of the task whose peer the local Qdrant considers the Raft leader.
 fn leader<'a>(
     listed: &ClusterInfo,
-    seen: &'a Observation,
+    observation: &'a Observation,
     service: &'a str,
     generation: &GenerationId,
 ) -> Option<&'a NodeReport> {
     let leader = listed.raft.leader.map(PeerId);
-    repair::service_view::node_reports(seen, service).find(|report| {
-        report.leads && report.peer_id == leader && report.generation.as_ref() == Some(generation)
+    repair::service_view::node_reports(observation, service).find(|report| {
+        report.is_leader
+            && report.peer_id == leader
+            && report.generation.as_ref() == Some(generation)
     })
 }

@@ -11,19 +11,19 @@ mod shutdown;
 mod start;
 
 pub(crate) use self::observe::Observer;
-pub(crate) use self::planner_settings::long_sleep;
+pub(crate) use self::planner_settings::freeze_threshold;
 pub(crate) use self::rescue::RescueOrder;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use planner::alarms::{AlarmName, Raised};
-use planner::backup::verify::plan::VerificationOrder;
+use planner::alarms::{ActiveAlarm, AlarmName};
+use planner::backup::verify::plan::VerificationAssignment;
 use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
 use planner::membership::health::{Fault, HealthMemory};
-use planner::membership::memory::{ElapsedTime, TaskMemory};
+use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
 use planner::records::{FORMAT, MemberRecord, NodeState, RescueStatus};
@@ -32,15 +32,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::observe::Wanted;
-use crate::backup::current_work::CurrentWork;
+use self::observe::ObservationScope;
+use crate::backup::current_assignment::CurrentAssignment;
 use crate::backup::store::BackupStore;
 use crate::config::Config;
 use crate::events;
 use crate::membership::act::ActionRunner;
-use crate::membership::wakefulness::Wakefulness;
+use crate::membership::freeze_detector::FreezeDetector;
 use crate::platform::aws::keep_protected::ProtectionKeeper;
-use crate::platform::aws::wanted_service::Wanted as WantedByEcs;
+use crate::platform::aws::service_poller::ServicePoller as WantedByEcs;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
 use crate::platform::disk::{Disk, DiskError};
 use crate::platform::identity::Identity;
@@ -48,7 +48,7 @@ use crate::qdrant::Qdrant;
 use crate::qdrant::process::StopBudget;
 use crate::repair::PeerWatch;
 use crate::runtime::leader::{JobDriver, LeaderContext};
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 use crate::store::records::StoreRecords;
 use crate::verify::Verification;
 
@@ -70,13 +70,13 @@ pub(crate) struct TaskParts {
     /// Maintains ECS task protection; `None` if protection is unavailable.
     pub protection: Option<ProtectionKeeper>,
     /// Polls ECS for the service's desired state; `None` if the ECS API is unavailable.
-    pub wanted: Option<WantedByEcs>,
+    pub service_poller: Option<WantedByEcs>,
     /// The client for the ECS API; `None` if the API is unavailable.
-    pub ecs: Option<crate::platform::aws::service_api::Api>,
+    pub ecs: Option<crate::platform::aws::service_api::EcsApi>,
     /// The tasks that have asked for admission on the control port.
     pub waiting_tasks: WaitingTasks,
     /// Detects that this process was frozen.
-    pub wakefulness: Wakefulness,
+    pub freeze_detector: FreezeDetector,
     pub backup_store: BackupStore,
     /// The stores that a restore can read.
     pub restore_sources: crate::restore::sources::RestoreSources,
@@ -90,11 +90,11 @@ enum Iteration {
 }
 
 /// The observation and the decision of one iteration.
-pub(crate) struct ObservedRound {
-    pub(crate) seen: Observation,
+pub(crate) struct ObservedIteration {
+    pub(crate) observation: Observation,
     pub(crate) decision: Decision,
     /// The time since the previous observation.
-    pub(crate) passed: Duration,
+    pub(crate) elapsed: Duration,
 }
 
 /// The state that the reconcile loop keeps between iterations.
@@ -102,7 +102,7 @@ pub(crate) struct Task {
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
     pub(crate) settings: Settings,
-    pub(crate) memory: TaskMemory,
+    pub(crate) membership: MembershipState,
     pub(crate) health: HealthMemory,
     /// `None` until the disk has been searched for collections that are set aside.
     pub(crate) rescue: Option<RescueStatus>,
@@ -112,35 +112,35 @@ pub(crate) struct Task {
     pub(crate) store_records: StoreRecords,
     pub(crate) qdrant: Qdrant,
     pub(crate) observer: Observer,
-    pub(crate) shared_status: watch::Sender<SharedStatus>,
+    pub(crate) shared_state: watch::Sender<SharedState>,
     /// The node state that this task's heartbeats report, as of the latest decision.
     pub(crate) state: NodeState,
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
-    pub(crate) ending: bool,
+    pub(crate) is_stopping: bool,
     pub(crate) generation: Option<GenerationId>,
     pub(crate) lease: u64,
     pub(crate) probe_commit: bool,
-    pub(crate) last_round: Option<Instant>,
-    pub(crate) wakefulness: Wakefulness,
+    pub(crate) last_iteration: Option<Instant>,
+    pub(crate) freeze_detector: FreezeDetector,
     /// When the task last acted or changed its decision. The loop slows down while it is idle.
     pub(crate) last_activity: Instant,
     pub(crate) stop_budget: StopBudget,
-    pub(crate) journal: decision_log::Journal,
-    pub(crate) watch: PeerWatch,
+    pub(crate) decision_log: decision_log::DecisionLog,
+    pub(crate) peer_watch: PeerWatch,
     pub(crate) leadership: watch::Sender<Option<LeaderContext>>,
     pub(crate) driver: JobDriver,
     pub(crate) protection: Option<ProtectionKeeper>,
-    pub(crate) wanted: Option<WantedByEcs>,
+    pub(crate) service_poller: Option<WantedByEcs>,
     pub(crate) waiting_tasks: WaitingTasks,
     /// The number of iterations since the member records were last read from the store.
     pub(crate) members_read: u32,
     pub(crate) controller: AbortOnDropHandle<()>,
     /// The backup that this task currently takes part in.
-    pub(crate) calls: CurrentWork,
+    pub(crate) current_backup: CurrentAssignment,
     pub(crate) backups: Option<BackupHandles>,
     pub(crate) backup_store: BackupStore,
     /// The backup verification that is currently assigned to this task.
-    pub(crate) orders: CurrentWork<VerificationOrder>,
+    pub(crate) current_verification: CurrentAssignment<VerificationAssignment>,
     pub(crate) _verifications: Option<Verification>,
     pub(crate) restorer: AbortOnDropHandle<()>,
     /// The jobs that run until the task ends.
@@ -169,7 +169,7 @@ impl Task {
                 }
             };
             // Wake up immediately if Qdrant exits.
-            let child = self.qdrant.running();
+            let child = self.qdrant.running_process();
             let round = self.config.reconcile_interval;
             let leads = self.leads();
             let admission_requested = async {
@@ -181,7 +181,7 @@ impl Task {
                 }
             };
             tokio::select! {
-                _ = timeout(pause, Qdrant::ended(child)) => {}
+                _ = timeout(pause, Qdrant::wait_for_exit(child)) => {}
                 () = admission_requested => {}
                 Some(received) = self.rescue_orders.recv() => order = Some(received),
             }
@@ -196,28 +196,29 @@ impl Task {
     /// Raises an alarm and stops the leader jobs, because no decision is possible without the local disk. Qdrant and
     /// this process keep running: if the task exited, ECS would delete the disk.
     fn report_unreadable_disk(&mut self, error: &DiskError) {
-        let why = crate::log::chain(error);
+        let why = crate::log::error_chain(error);
         let alarm = format!("cannot read this task's disk: {why}");
-        if self.shared_status.borrow().status.alarms.first() != Some(&alarm) {
+        if self.shared_state.borrow().status.alarms.first() != Some(&alarm) {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
         }
         self.leadership.send_replace(None);
-        self.calls.end();
-        self.orders.end();
-        self.watch.blind();
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.last_progress = Instant::now();
-            shared_status.status.hears.clear();
+        self.current_backup.cancel();
+        self.current_verification.cancel();
+        self.peer_watch.interrupt();
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.last_progress = Instant::now();
+            shared_state.status.reachable_peers.clear();
             // Clear the Raft role: Qdrant is not observed while the disk is unreadable, so other tasks cannot trust it.
-            (shared_status.status.is_voter, shared_status.status.role) = (None, None);
-            shared_status.status.controller.complete = false;
-            shared_status.signals.controller.is_fully_replicated = false;
-            shared_status.status.reason = "cannot read this task's disk".to_owned();
-            shared_status.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
-            shared_status.status.alarms = vec![alarm];
-            shared_status.status.seen.raft = None;
-            shared_status.status.seen.peers = None;
+            (shared_state.status.is_voter, shared_state.status.role) = (None, None);
+            shared_state.status.controller.is_fully_replicated = false;
+            shared_state.signals.controller.is_fully_replicated = false;
+            shared_state.status.reason = "cannot read this task's disk".to_owned();
+            shared_state.status.active_alarms =
+                vec![ActiveAlarm::new(AlarmName::DiskUnreadable, &alarm)];
+            shared_state.status.alarms = vec![alarm];
+            shared_state.status.observations.raft = None;
+            shared_state.status.observations.peers = None;
         });
     }
 
@@ -230,7 +231,7 @@ impl Task {
             self.last_activity = Instant::now();
             return shortest / 4;
         }
-        if self.memory.dns.arriving() {
+        if self.membership.dns.is_almost_settled() {
             return shortest / 4;
         }
         if self.qdrant.suspension().is_suspended() {
@@ -238,7 +239,7 @@ impl Task {
         }
         if self.settled() {
             // Wake up exactly when an unreachable peer's timeout expires, rather than up to a heartbeat later.
-            let due = self.watch.due().unwrap_or(longest);
+            let due = self.peer_watch.due().unwrap_or(longest);
             return due.clamp(shortest, longest);
         }
         (self.last_activity.elapsed() / 20).clamp(shortest, longest)
@@ -246,20 +247,20 @@ impl Task {
 
     /// Whether this task is a ready member of a working cluster, which can reconcile less often.
     fn settled(&self) -> bool {
-        self.memory.ready
-            && self.memory.verified
+        self.membership.ready
+            && self.membership.verified
             && self.state == NodeState::Member
             && !self.probe_commit
             // No test writes are made while Qdrant cannot start, so `probe_commit` alone would miss a quorum loss.
             // Quorum recovery needs a full read of the store.
-            && self.memory.no_commit.is_zero()
+            && self.membership.without_commit_for.is_zero()
             && self.health.fault().is_none()
     }
 
     async fn round(&mut self, order: Option<RescueOrder>) -> Result<Iteration, DiskError> {
-        self.shared_status
-            .send_modify(|shared_status| shared_status.last_progress = Instant::now());
-        if self.disk.finish()? {
+        self.shared_state
+            .send_modify(|shared_state| shared_state.last_progress = Instant::now());
+        if self.disk.finish_interrupted_cleanup()? {
             tracing::warn!(
                 event = events::FREED_LATE,
                 "Finished an interrupted cleanup of Qdrant's local files"
@@ -267,91 +268,106 @@ impl Task {
         }
         let disk = self.disk.observe()?;
         let empty = DiskView {
-            served: disk.served,
+            was_ready: disk.was_ready,
             ..DiskView::EMPTY
         };
-        if self.last_round.is_none() && disk == empty {
+        if self.last_iteration.is_none() && disk == empty {
             self.state = NodeState::Empty;
         }
         let observed = self.observe_and_decide(disk).await;
-        let ObservedRound { seen, decision, .. } = &observed;
-        match (decision.ready.is_ok(), seen.disk.served) {
-            (true, false) => self.disk.mark_served(&self.settings.task.0)?,
-            (false, true) => self.disk.unmark_served()?,
+        let ObservedIteration {
+            observation,
+            decision,
+            ..
+        } = &observed;
+        match (decision.ready.is_ok(), observation.disk.was_ready) {
+            (true, false) => self.disk.mark_ready(&self.settings.task.0)?,
+            (false, true) => self.disk.unmark_ready()?,
             _ => {}
         }
-        self.observe_failure(seen, decision)?;
+        self.observe_failure(observation, decision)?;
         // Publish the decision before acting on it, or other tasks could assume during the action that this task has no
         // data.
-        let record = decision_log::decision(seen, decision);
-        let alarms = self.alarms(seen, decision);
-        self.publish(seen, decision, &record, alarms.clone());
-        if self.journal.decided(seen, decision, &record, alarms) {
+        let record = decision_log::decision(observation, decision);
+        let alarms = self.alarms(observation, decision);
+        self.publish(observation, decision, &record, alarms.clone());
+        if self
+            .decision_log
+            .log_decision(observation, decision, &record, alarms)
+        {
             self.last_activity = Instant::now();
         }
-        if decision.ready == Err(NotReady::Hangs) && self.identity.ecs_service.is_some() {
+        if decision.ready == Err(NotReady::QdrantHung) && self.identity.ecs_service.is_some() {
             return Ok(Iteration::Replace);
         }
-        self.renew(seen, decision.renew_lease).await;
+        self.renew(observation, decision.renew_lease).await;
         // The decision is outdated once a remedy has changed the disk.
         let is_rescued = match order {
-            Some(order) => self.follow(order, seen).await,
+            Some(order) => self.follow(order, observation).await,
             None => false,
         };
-        let acted = is_rescued || self.act(&decision.action, seen).await;
+        let acted = is_rescued || self.act(&decision.action, observation).await;
         Ok(Iteration::Done { acted })
     }
 
     /// Writes the heartbeat, observes and decides. The caller runs the resulting action.
-    pub(crate) async fn observe_and_decide(&mut self, disk: DiskView) -> ObservedRound {
+    pub(crate) async fn observe_and_decide(&mut self, disk: DiskView) -> ObservedIteration {
         self.heartbeat(&disk).await;
         let label = disk.label.clone();
-        let wanted_settled = self.settled();
+        let desired_settled = self.settled();
         // The controller periodically reads all member records to find new tasks that DNS does not list.
         let all_members = self.leads() && self.members_read >= MEMBERS_EVERY;
-        self.members_read = match all_members || !wanted_settled {
+        self.members_read = match all_members || !desired_settled {
             true => 0,
             false => self.members_read.saturating_add(1),
         };
         let knocked = self.waiting_tasks.waiting();
-        let wanted = Wanted {
+        let desired = ObservationScope {
             stage: label.as_ref().map(|label| (label.stage, &label.generation)),
-            settled: wanted_settled,
+            is_established: desired_settled,
             probe_commit: self.probe_commit,
-            waits: !self.memory.ready,
+            awaits_admission: !self.membership.ready,
             all_members,
-            knocked: &knocked,
+            admission_requesters: &knocked,
         };
-        let seen = self
+        let observation = self
             .observer
-            .observe(disk, &mut self.store_records, &mut self.qdrant, wanted)
+            .observe(disk, &mut self.store_records, &mut self.qdrant, desired)
             .await;
         let now = Instant::now();
-        let wakes = self.qdrant.suspension().wakes();
+        let wakes = self.qdrant.suspension().freeze_count();
         let passed = ElapsedTime {
-            time: self.last_round.map_or(Duration::ZERO, |last| now - last),
-            asleep: self.wakefulness.longest_sleep(),
+            time: self
+                .last_iteration
+                .map_or(Duration::ZERO, |last| now - last),
+            frozen_for: self.freeze_detector.longest_freeze(),
         };
-        self.last_round = Some(now);
+        self.last_iteration = Some(now);
         let own = self.qdrant.inspection();
-        let decision = (self.health).decide(&self.settings, &mut self.memory, passed, &seen, &own);
+        let decision = (self.health).decide(
+            &self.settings,
+            &mut self.membership,
+            passed,
+            &observation,
+            &own,
+        );
         if self.health.fault() == Some(Fault::LayoutDiffers) {
             self.qdrant.inspect_again();
         }
         let suspension = self.qdrant.suspension();
-        suspension.decided(decision.suspend, wakes);
+        suspension.apply_decision(decision.suspend, wakes);
         self.state = decision.state;
         self.generation.clone_from(&decision.generation);
         self.probe_commit = decision.probe_commit;
-        self.dispatch(&seen, &decision, passed, !wanted_settled);
-        ObservedRound {
-            seen,
+        self.dispatch(&observation, &decision, passed, !desired_settled);
+        ObservedIteration {
+            observation,
             decision,
-            passed: passed.time,
+            elapsed: passed.time,
         }
     }
 
-    async fn act(&mut self, action: &Action, seen: &Observation) -> bool {
+    async fn act(&mut self, action: &Action, observation: &Observation) -> bool {
         if *action == Action::Wait {
             return false;
         }
@@ -363,13 +379,14 @@ impl Task {
             service: &service,
             stack: self.settings.stack.as_deref(),
         };
-        match runner.act(action, seen).await {
+        match runner.act(action, observation).await {
             Ok(()) => {
-                self.journal.acted();
+                self.decision_log.log_action();
                 true
             }
             Err(error) => {
-                self.journal.failed(action, &crate::log::chain(&error));
+                self.decision_log
+                    .log_failure(action, &crate::log::error_chain(&error));
                 false
             }
         }
@@ -391,21 +408,23 @@ impl Task {
             .store_records
             .heartbeat(member, self.config.heartbeat)
             .await;
-        self.journal.store(
+        self.decision_log.store(
             "write the heartbeat to the store",
-            heartbeat.err().map(|e| crate::log::chain(&e)),
+            heartbeat.err().map(|e| crate::log::error_chain(&e)),
         );
     }
 
-    async fn renew(&mut self, seen: &Observation, wanted: bool) {
+    async fn renew(&mut self, observation: &Observation, desired: bool) {
         let mut failure = None;
-        if let (true, Some(label)) = (wanted, &seen.disk.label) {
+        if let (true, Some(label)) = (desired, &observation.disk.label) {
             self.lease += 1;
-            let claim = label.claims().map_or(&label.generation, |(claim, _)| claim);
-            let renewed = self.store_records.renew(claim, self.lease).await;
-            failure = renewed.err().map(|error| crate::log::chain(&error));
+            let claim = label
+                .claimed_generation()
+                .map_or(&label.generation, |(claim, _)| claim);
+            let renewed = self.store_records.renew_lease(claim, self.lease).await;
+            failure = renewed.err().map(|error| crate::log::error_chain(&error));
         }
-        self.journal
+        self.decision_log
             .store("renew the claim's lease in the store", failure);
     }
 }

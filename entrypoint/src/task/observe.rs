@@ -15,7 +15,7 @@ use qdrant_api::Client;
 use qdrant_api::wire::Tls;
 
 use crate::config::Config;
-use crate::platform::discovery::{Answer, DiscoveryError, Ports, Probe, Prober, Resolver};
+use crate::platform::discovery::{DiscoveryError, DnsAnswer, Ports, Probe, Prober, Resolver};
 use crate::platform::discovery::{LiveAddresses, Trust, host_of, without_cluster_identity};
 use crate::qdrant::other_qdrant;
 use crate::qdrant::{Qdrant, metadata};
@@ -37,24 +37,24 @@ pub(crate) struct Observer {
     known: BTreeSet<IpAddr>,
     live: LiveAddresses,
     /// When the other tasks were last probed.
-    asked: Instant,
+    last_probed_at: Instant,
 }
 
 /// Selects what an iteration has to observe.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct ObservationScope<'a> {
     /// The lifecycle stage and cluster generation of the local data, as recorded on disk.
     pub stage: Option<(Stage, &'a GenerationId)>,
     /// This task is a ready member whose data is verified to belong to the cluster.
-    pub settled: bool,
+    pub is_established: bool,
     /// Make a test write to check that Raft commits.
     pub probe_commit: bool,
     /// This task is waiting for the controller's permission to join or to become ready.
-    pub waits: bool,
+    pub awaits_admission: bool,
     /// Read all member records even if `settled` is true, to find tasks that DNS does not list.
     pub all_members: bool,
     /// The addresses of the tasks that have asked the local task for admission.
-    pub knocked: &'a [IpAddr],
+    pub admission_requesters: &'a [IpAddr],
 }
 
 impl Observer {
@@ -80,13 +80,13 @@ impl Observer {
             qdrants: qdrant.with_timeout(config.probe_timeout),
             known: BTreeSet::new(),
             live: LiveAddresses::new(config.loss_timeout),
-            asked: Instant::now(),
+            last_probed_at: Instant::now(),
         })
     }
 
     /// When the other tasks were last probed.
-    pub(crate) fn asked(&self) -> Instant {
-        self.asked
+    pub(crate) fn last_probed_at(&self) -> Instant {
+        self.last_probed_at
     }
 
     /// Queries DNS, the store and the local Qdrant concurrently, then probes every known address.
@@ -95,44 +95,49 @@ impl Observer {
         disk: DiskView,
         store_records: &mut StoreRecords,
         qdrant: &mut Qdrant,
-        wanted: Wanted<'_>,
+        desired: ObservationScope<'_>,
     ) -> Observation {
-        let depth = if wanted.settled && !wanted.all_members {
+        let depth = if desired.is_established && !desired.all_members {
             Depth::Generations
         } else {
             Depth::Full
         };
         let label = disk.label.as_ref();
         let restoring = label.filter(|label| label.restore);
-        let (answer, store, child) = tokio::join!(
+        let (answer, store, qdrant_process) = tokio::join!(
             lookup(self.resolver.as_ref()),
             store_records.observe(depth),
-            qdrant.observe(wanted.probe_commit, restoring),
+            qdrant.observe(desired.probe_commit, restoring),
         );
         if let (Observed::Known(store), Depth::Full) = (&store, depth) {
             self.known = addresses_in(store);
             self.live.observe_heartbeats(&store.members, Instant::now());
         }
-        let mut addresses: BTreeSet<IpAddr> = wanted.knocked.iter().copied().collect();
+        let mut addresses: BTreeSet<IpAddr> =
+            desired.admission_requesters.iter().copied().collect();
         // The addresses in a partial DNS answer are still valid.
-        let in_dns = answer.iter().flat_map(Answer::addresses).copied().collect();
+        let in_dns = answer
+            .iter()
+            .flat_map(DnsAnswer::addresses)
+            .copied()
+            .collect();
         addresses.extend(self.with_earlier_samples(in_dns));
         let dns = dns_observation(answer);
-        if let Some(info) = qdrant.last() {
+        if let Some(info) = qdrant.last_cluster_info() {
             addresses.extend(
                 info.peers
                     .values()
                     .filter_map(|uri| host_of(uri.address()?)),
             );
         }
-        self.asked = Instant::now();
-        let peers = self.ask(addresses, wanted).await;
+        self.last_probed_at = Instant::now();
+        let peers = self.request(addresses, desired).await;
         Observation {
             disk,
             store,
             dns,
             peers,
-            child,
+            qdrant_process,
             crash_loop: qdrant.crash_loop(),
         }
     }
@@ -147,10 +152,10 @@ impl Observer {
     }
 
     /// Probes the task addresses from the store and those in `listed`, which come from DNS, Raft and waiting tasks.
-    async fn ask(
+    async fn request(
         &mut self,
         listed: BTreeSet<IpAddr>,
-        wanted: Wanted<'_>,
+        desired: ObservationScope<'_>,
     ) -> BTreeMap<IpAddr, Seen> {
         let now = Instant::now();
         let mut targets = BTreeMap::new();
@@ -162,14 +167,14 @@ impl Observer {
             targets.insert(address, trust);
         }
         targets.remove(&self.own);
-        let waits = wanted.waits.then_some(self.own);
+        let waits = desired.awaits_admission.then_some(self.own);
         let probes = self.prober.probe_all(targets.clone(), waits).await;
         let mut answers = Vec::new();
         for (address, probe) in probes {
             let trust = targets.get(&address).copied().unwrap_or(Trust::RecordOnly);
             // Keep sending the API key to a trusted address for as long as it responds, even if DNS and the store are
             // down.
-            if let (Trust::Confirmed, Probe::Hello(_)) = (trust, &probe) {
+            if let (Trust::Confirmed, Probe::Report(_)) = (trust, &probe) {
                 self.live.confirm(address, now);
             }
             answers.push((address, probe, trust));
@@ -177,25 +182,32 @@ impl Observer {
         let observer = &*self;
         futures::stream::iter(answers)
             .map(|(address, probe, trust)| async move {
-                (address, observer.read(address, probe, trust, wanted).await)
+                (address, observer.read(address, probe, trust, desired).await)
             })
             .buffer_unordered(CONCURRENT_IDENTITY_READS)
             .collect()
             .await
     }
 
-    async fn read(&self, address: IpAddr, probe: Probe, trust: Trust, wanted: Wanted<'_>) -> Seen {
+    async fn read(
+        &self,
+        address: IpAddr,
+        probe: Probe,
+        trust: Trust,
+        desired: ObservationScope<'_>,
+    ) -> Seen {
         match probe {
             // Reading a peer's cluster metadata sends the API key to that peer, so its address must be trusted.
-            Probe::Hello(report) if !self.prober.withholds_key(trust) => {
-                let same = wanted.stage.is_some_and(|(stage, generation)| {
+            Probe::Report(report) if !self.prober.withholds_key(trust) => {
+                let same = desired.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)
                 });
                 // A ready, verified member does not need the cluster identity of a peer in its own generation.
-                let needs_identity = report.state == NodeState::Member && !(same && wanted.settled);
+                let needs_identity =
+                    report.state == NodeState::Member && !(same && desired.is_established);
                 // A ready, verified member reads the controller's admissions and drains from its own cluster metadata.
                 // Any other task reads them from its peers.
-                let outside = !wanted.settled;
+                let outside = !desired.is_established;
                 let (cluster_identity, orders) = match needs_identity {
                     true => self.read_metadata(address, outside).await,
                     false => (None, None),
@@ -213,11 +225,11 @@ impl Observer {
     /// The node reports of this service's tasks at the addresses that may be sent the API key.
     pub(crate) fn confirmed_tasks(
         &self,
-        seen: &Observation,
+        observation: &Observation,
         service: &str,
     ) -> BTreeMap<IpAddr, NodeReport> {
         let now = Instant::now();
-        let confirmed = seen
+        let confirmed = observation
             .peers
             .iter()
             .filter(|(at, _)| self.live.contains(**at, now));
@@ -243,7 +255,7 @@ impl Observer {
             return (None, None);
         };
         let log_failure = |what: &str, error: metadata::MetadataError| {
-            let error = crate::log::chain(&error);
+            let error = crate::log::error_chain(&error);
             tracing::debug!("Cannot read the {what} from member {address}: {error}");
         };
         let cluster_identity = metadata::CLUSTER_IDENTITY.read(&qdrant).await;
@@ -262,18 +274,18 @@ impl Observer {
     }
 }
 
-async fn lookup(resolver: Option<&Resolver>) -> Option<Answer> {
+async fn lookup(resolver: Option<&Resolver>) -> Option<DnsAnswer> {
     match resolver {
         Some(resolver) => Some(resolver.lookup().await),
         None => None,
     }
 }
 
-fn dns_observation(answer: Option<Answer>) -> Dns {
+fn dns_observation(answer: Option<DnsAnswer>) -> Dns {
     match answer {
         None => Dns::NotConfigured,
-        Some(Answer::Addresses(addresses)) => Dns::Arrived(addresses.into_iter().collect()),
-        Some(Answer::NxDomain | Answer::NoRecords) => Dns::Arrived(BTreeSet::new()),
+        Some(DnsAnswer::Addresses(addresses)) => Dns::Resolved(addresses.into_iter().collect()),
+        Some(DnsAnswer::NxDomain | DnsAnswer::NoRecords) => Dns::Resolved(BTreeSet::new()),
         Some(answer) => Dns::Failed(answer.to_string()),
     }
 }
@@ -306,13 +318,13 @@ mod tests {
     const PEER: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const MEMBER: &str = r#"{"format":1,"service":"vectors","store_id":null,"task":"t","aside":false,
         "peers":[],"uri":"http://127.0.0.1:6335/","state":"member","generation":null}"#;
-    const WANTED: Wanted<'static> = Wanted {
+    const WANTED: ObservationScope<'static> = ObservationScope {
         stage: None,
-        settled: false,
+        is_established: false,
         probe_commit: false,
-        waits: true,
+        awaits_admission: true,
         all_members: false,
-        knocked: &[],
+        admission_requesters: &[],
     };
 
     /// For each request, whether it carried the API key.
@@ -367,13 +379,13 @@ mod tests {
 
         // A node report that was fetched without the API key does not make the address trusted.
         for _ in 0..2 {
-            let peers = observer.ask(BTreeSet::new(), WANTED).await;
+            let peers = observer.request(BTreeSet::new(), WANTED).await;
             assert!(matches!(peers[&PEER], Seen::Task { .. }), "{peers:?}");
             assert_eq!(take(), [false]);
         }
         // DNS lists the address once. Both the node report and the cluster identity are read.
         for listed in [BTreeSet::from([PEER]), BTreeSet::new()] {
-            observer.ask(listed, WANTED).await;
+            observer.request(listed, WANTED).await;
             let with_key = take();
             assert!(
                 with_key.len() >= 2 && !with_key.contains(&false),

@@ -16,18 +16,18 @@ pub(super) fn controller_settings(
     planner::repair::settings::ControllerSettings {
         // Qdrant makes up to nine attempts to send one batch.
         stall_timeout: defaults.stall_timeout.max(grpc_timeout * 10),
-        fresh: config.heartbeat,
+        max_view_age: config.heartbeat,
         dead_timeout: config.dead_timeout,
-        lost_copy_timeout: config.lost_copy_timeout,
+        lost_replica_timeout: config.lost_copy_timeout,
         replacement_wait: config.replacement_wait,
         release_timeout: config.release_timeout,
         // The desired count from ECS expires after three poll intervals.
         surplus_delay: config.ecs_poll * 3,
         // A reachable task responds at least once per heartbeat.
-        sight_timeout: config.heartbeat * 5,
+        unseen_task_timeout: config.heartbeat * 5,
         incoming_transfers: config.qdrant.incoming_transfers,
         outgoing_transfers: config.qdrant.outgoing_transfers,
-        wanted_factor: config.min_replication_factor.wanted(),
+        desired_factor: config.min_replication_factor.desired(),
         ..defaults
     }
 }
@@ -41,11 +41,11 @@ pub(super) fn settings(config: &Config, identity: &Identity) -> Settings {
         adopt_fresh: config.adopt_store.is_some(),
         ready_peers: usize::try_from(config.ready_peers).unwrap_or(usize::MAX),
         heartbeat: config.heartbeat,
-        gap: config.heartbeat * 2
+        max_iteration_gap: config.heartbeat * 2
             + config.store_timeout
             + config.dns_timeout
             + config.probe_timeout,
-        sleep: long_sleep(config),
+        freeze_threshold: freeze_threshold(config),
         claim_timeout: config.claim_timeout,
         loss_timeout: config.loss_timeout,
         dns_settle: config.dns_settle,
@@ -55,6 +55,6 @@ pub(super) fn settings(config: &Config, identity: &Identity) -> Settings {
 }
 
 /// The shortest process freeze after which the cluster may have removed this peer.
-pub(crate) fn long_sleep(config: &Config) -> Duration {
+pub(crate) fn freeze_threshold(config: &Config) -> Duration {
     config.dead_timeout / 2
 }

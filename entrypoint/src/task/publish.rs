@@ -3,67 +3,76 @@
 use std::time::Instant;
 
 use jiff::Timestamp;
-use planner::alarms::{AlarmName, Raised, steady};
+use planner::alarms::{ActiveAlarm, AlarmName, keep_messages_stable};
 use planner::decision::Decision;
 use planner::ids::PeerId;
-use planner::observation::{Child as ChildView, Dns, Observation, Store};
+use planner::observation::{Dns, Observation, QdrantProcess as ChildView, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
 use planner::release::oldest;
-use planner::shutdown::protection::{NoProtectionReason, WantedProtection, wanted_protection};
+use planner::shutdown::protection::{DesiredProtection, NoProtectionReason, desired_protection};
 
 use qdrant_api::ClusterInfo;
 
 use super::Task;
 use crate::config::BackupInterval;
 use crate::platform::aws::keep_protected::ProtectionKeeper;
-use crate::platform::aws::wanted_service::Wanted as WantedByEcs;
-use crate::platform::vitals::Place;
+use crate::platform::aws::service_poller::ServicePoller as WantedByEcs;
+use crate::platform::vitals::DirectoryRole;
 use crate::repair::service_view::node_reports;
 use crate::runtime::status::{Peer, Raft, Status};
 use crate::task::decision_log;
 
 impl Task {
     /// Collects all active alarms. Also passes the desired task protection to the protection job.
-    pub(crate) fn alarms(&self, seen: &Observation, decision: &Decision) -> Vec<Raised> {
+    pub(crate) fn alarms(
+        &self,
+        observation: &Observation,
+        decision: &Decision,
+    ) -> Vec<ActiveAlarm> {
         let decided = decision.alarms.iter();
         let mut alarms: Vec<_> = decided
-            .map(|alarm| Raised::new(alarm.name(), alarm))
+            .map(|alarm| ActiveAlarm::new(alarm.name(), alarm))
             .collect();
         let settings = &self.settings;
-        let desired = self.wanted.as_ref().and_then(WantedByEcs::now);
-        let wanted_state =
-            wanted_protection(&settings.task, &settings.service, seen, desired.as_ref());
-        if wanted_state == WantedProtection::Free(NoProtectionReason::NoneWanted) {
-            alarms.push(Raised::new(
+        let desired = self.service_poller.as_ref().and_then(WantedByEcs::latest);
+        let desired_state = desired_protection(
+            &settings.task,
+            &settings.service,
+            observation,
+            desired.as_ref(),
+        );
+        if desired_state == DesiredProtection::Unprotect(NoProtectionReason::DesiredCountIsZero) {
+            alarms.push(ActiveAlarm::new(
                 AlarmName::NoTaskWanted,
                 "the ECS service's desired count is 0: task protection is released, and each task's local data is deleted when it stops",
             ));
         }
         if let Some(keeper) = &self.protection {
-            keeper.set_desired(wanted_state);
+            keeper.set_desired(desired_state);
             let alarm = keeper.alarm();
-            alarms.extend(alarm.map(|text| Raised::new(AlarmName::NotProtected, text)));
+            alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::NotProtected, text)));
         }
         let alarm = self.qdrant.alarm();
-        alarms.extend(alarm.map(|text| Raised::new(AlarmName::KeyRefused, text)));
-        let status = &self.shared_status.borrow().status;
-        alarms.extend(status.controller.concerns.iter().cloned());
+        alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::KeyRefused, text)));
+        let status = &self.shared_state.borrow().status;
+        alarms.extend(status.controller.alarms.iter().cloned());
         for (name, alarm) in [
             (AlarmName::BackupsNeedAttention, &status.backups.alarm),
             (AlarmName::RestoreFails, &status.restore.alarm),
             (AlarmName::VerificationFails, &status.verification.alarm),
         ] {
-            alarms.extend(alarm.iter().map(|text| Raised::new(name, text)));
+            alarms.extend(alarm.iter().map(|text| ActiveAlarm::new(name, text)));
         }
-        let attention = status.verification.attention.iter();
-        alarms.extend(attention.map(|text| Raised::new(AlarmName::BackupsNeedAttention, text)));
+        let attention = status.verification.attention_messages.iter();
+        alarms
+            .extend(attention.map(|text| ActiveAlarm::new(AlarmName::BackupsNeedAttention, text)));
         if let Some(exit) = self.qdrant.crash_loop() {
             let text = match self.rescue.as_ref().and_then(|it| it.cause.as_ref()) {
                 Some(cause) => format!("Qdrant is in a crash loop while {cause}: {exit}"),
                 None => format!("Qdrant is in a crash loop: {exit}"),
             };
-            alarms.push(Raised::new(AlarmName::QdrantRestarts, text));
+            alarms.push(ActiveAlarm::new(AlarmName::QdrantRestarts, text));
         }
         let interval = match self.config.backups {
             BackupInterval::Every(interval) => Some(interval.length()),
@@ -80,62 +89,70 @@ impl Task {
         );
         let replicas = self.qdrant.replicas();
         alarms.extend(crate::task::alarms::resources(status, replicas));
-        steady(&status.raised, alarms)
+        keep_messages_stable(&status.active_alarms, alarms)
     }
 
     pub(crate) fn publish(
         &mut self,
-        seen: &Observation,
+        observation: &Observation,
         decision: &Decision,
         record: &serde_json::Value,
-        alarms: Vec<Raised>,
+        alarms: Vec<ActiveAlarm>,
     ) {
         let protection = self.protection.as_ref().map(ProtectionKeeper::protection);
-        if let Some(wanted) = &self.wanted {
-            let leads =
-                matches!(&seen.child, ChildView::Running(Observed::Known(qdrant)) if qdrant.leads);
-            wanted.leads(leads);
+        if let Some(desired) = &self.service_poller {
+            let leads = matches!(&observation.qdrant_process, ChildView::Running(Observed::Known(qdrant)) if qdrant.is_leader);
+            desired.set_leader(leads);
         }
-        let wanted = self.wanted.as_ref().and_then(WantedByEcs::now);
-        let undecided = self.wanted.as_ref().and_then(WantedByEcs::undecided);
+        let desired = self.service_poller.as_ref().and_then(WantedByEcs::latest);
+        let undecided = self
+            .service_poller
+            .as_ref()
+            .and_then(WantedByEcs::desired_count_only);
         // During shutdown, keep the phase, reason and readiness that the shutdown code has set.
-        let ending = self.ending;
-        let info = self.qdrant.last();
+        let stopping = self.is_stopping;
+        let info = self.qdrant.last_cluster_info();
         let suspended = self.qdrant.suspension().is_suspended();
         let child = self.qdrant.describe();
         let restarts = self.qdrant.restarts();
-        let hears = self.watch.hears();
-        let store_failures: Vec<_> = self.journal.store_troubles().collect();
-        let oldest_qdrant = self.oldest_qdrant(seen, decision);
-        let outdated_member = node_reports(seen, &self.settings.service)
-            .find(|report| report.state == NodeState::Member && !report.details.other_stores)
+        let hears = self.peer_watch.reachable_peers();
+        let store_failures: Vec<_> = self.decision_log.store_troubles().collect();
+        let oldest_qdrant = self.oldest_qdrant(observation, decision);
+        let outdated_member = node_reports(observation, &self.settings.service)
+            .find(|report| {
+                report.state == NodeState::Member && !report.details.supports_other_stores
+            })
             .map(|report| report.task.clone());
         let health = NodeHealth {
             fault: self.health.fault().map(|fault| fault.to_string()),
             layout: self.qdrant.inspection().layout,
-            unloaded: self.unloaded_replicas(),
+            unloaded_replicas: self.unloaded_replicas(),
         };
         let on_ecs = self.identity.task_arn.is_some();
-        let refuses_traffic =
-            decision.ready.is_ok() && self.health.refuses_traffic(seen, on_ecs, wanted.as_ref());
-        let tasks = self.observer.confirmed_tasks(seen, &self.settings.service);
-        let formed = seen.store.known().and_then(Store::formed);
+        let refuses_traffic = decision.ready.is_ok()
+            && self
+                .health
+                .refuses_traffic(observation, on_ecs, desired.as_ref());
+        let tasks = self
+            .observer
+            .confirmed_tasks(observation, &self.settings.service);
+        let formed = observation.store.known().and_then(Store::formed);
         let store_write = self.store_records.heartbeat_took();
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.last_progress = Instant::now();
-            let status = &mut shared_status.status;
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.last_progress = Instant::now();
+            let status = &mut shared_state.status;
             let phase = decision.phase.to_string();
-            if !ending && status.phase != phase {
+            if !stopping && status.phase != phase {
                 status.since = Timestamp::now();
             }
-            if !ending {
+            if !stopping {
                 status.phase = phase;
-                status.reason = decision_log::reason(seen, decision);
+                status.reason = decision_log::reason(observation, decision);
             }
             status.generation.clone_from(&decision.generation);
             status.state = decision.state;
-            status.quarantined = seen.disk.quarantined;
-            status.store_id = match (&seen.disk.label, &seen.store) {
+            status.quarantined = observation.disk.quarantined;
+            status.store_id = match (&observation.disk.label, &observation.store) {
                 (Some(label), _) => Some(label.store_id.clone()),
                 (None, Observed::Known(store)) => store
                     .identity
@@ -143,28 +160,36 @@ impl Task {
                     .map(|identity| identity.store_id.clone()),
                 (None, Observed::Unknown(_)) => None,
             };
-            status.peer_id = seen.disk.peer_id;
+            status.peer_id = observation.disk.peer_id;
             status.role = None;
             status.is_voter = None;
             status.peers.clear();
-            let answers = matches!(&seen.child, ChildView::Running(Observed::Known(_)));
-            let before = status.seen.raft.take();
-            status.seen.raft = info.filter(|_| answers).map(|info| raft(info, before));
+            let answers = matches!(
+                &observation.qdrant_process,
+                ChildView::Running(Observed::Known(_))
+            );
+            let before = status.observations.raft.take();
+            status.observations.raft = info.filter(|_| answers).map(|info| raft(info, before));
             status.details.health = health;
             status.details.rescue = self.rescue.clone().unwrap_or_default();
-            status.seen.tasks = tasks.into();
-            status.seen.formed = formed.map(|formed| formed.generation.clone());
+            status.observations.tasks = tasks.into();
+            status.observations.formed = formed.map(|formed| formed.generation.clone());
             status.details.restarts = restarts;
-            status.details.commit = decision.commit;
+            status.details.commit_index = decision.commit_index;
             status.details.quorum_lost = decision.quorum_lost;
             status.details.recovery.clone_from(&decision.recovery);
-            if let (ChildView::Running(Observed::Known(_)), Some(info)) = (&seen.child, info) {
+            if let (ChildView::Running(Observed::Known(_)), Some(info)) =
+                (&observation.qdrant_process, info)
+            {
                 status.role = info.raft.role.as_ref().map(|role| format!("{role:?}"));
                 status.is_voter = Some(info.raft.is_voter);
             }
             // Keep reporting the last known peers while Qdrant is suspended. Other tasks that were frozen at the same
             // time need this peer list to resume their own Qdrant.
-            let known = matches!(&seen.child, ChildView::Running(Observed::Known(_)));
+            let known = matches!(
+                &observation.qdrant_process,
+                ChildView::Running(Observed::Known(_))
+            );
             if let (true, Some(info)) = (known || suspended, info) {
                 status.peer_id = Some(PeerId(info.peer_id));
                 status.peers = info
@@ -178,9 +203,9 @@ impl Task {
                     })
                     .collect();
             }
-            status.verified = self.memory.verified;
-            if !ending {
-                status.seen.refuses_traffic = refuses_traffic;
+            status.verified = self.membership.verified;
+            if !stopping {
+                status.observations.refuses_traffic = refuses_traffic;
                 status.ready = decision.ready.is_ok() && !refuses_traffic;
                 status.ready_reason = match &decision.ready {
                     Ok(()) if refuses_traffic => "Qdrant on this task cannot serve".to_owned(),
@@ -188,51 +213,52 @@ impl Task {
                     Err(why) => why.to_string(),
                 };
             }
-            status.raised = alarms;
+            status.active_alarms = alarms;
             status.details.protection = protection;
-            status.details.wanted = wanted;
-            status.details.undecided = undecided;
-            status.details.served = Some(self.backup_store.served()).filter(|bytes| *bytes > 0);
-            status.hears = hears;
+            status.details.desired_service = desired;
+            status.details.desired_count_only = undecided;
+            status.details.backup_bytes_served =
+                Some(self.backup_store.bytes_served()).filter(|bytes| *bytes > 0);
+            status.reachable_peers = hears;
             status.oldest_qdrant = oldest_qdrant;
             status.outdated_member = outdated_member;
             let store_failures = store_failures.iter();
             let store_failures =
-                store_failures.map(|text| Raised::new(AlarmName::StoreFails, text));
-            status.raised.extend(store_failures);
+                store_failures.map(|text| ActiveAlarm::new(AlarmName::StoreFails, text));
+            status.active_alarms.extend(store_failures);
             let differ = |shard: &String| {
                 let text = format!("replicas have diverged: {shard}");
-                Raised::new(AlarmName::CopiesDiverged, text)
+                ActiveAlarm::new(AlarmName::CopiesDiverged, text)
             };
             status
-                .raised
+                .active_alarms
                 .extend(status.comparison.diverged.iter().map(differ));
             status.alarms = status
-                .raised
+                .active_alarms
                 .iter()
                 .map(|alarm| alarm.text.clone())
                 .collect();
             status.details.resources = resources(status);
-            status.seen.store_write = store_write;
-            status.seen.backup_bytes = Some(self.backup_store.bytes());
-            status.seen.dns = match &seen.dns {
+            status.observations.store_write = store_write;
+            status.observations.backup_bytes = Some(self.backup_store.bytes());
+            status.observations.dns = match &observation.dns {
                 Dns::NotConfigured => None,
-                Dns::Arrived(addresses) => Some(Observed::Known(addresses.len())),
+                Dns::Resolved(addresses) => Some(Observed::Known(addresses.len())),
                 Dns::Failed(why) => Some(Observed::Unknown(why.clone())),
             };
             status.lost_log_lines = crate::log::lost_lines();
-            status.child = child;
+            status.qdrant_process = child;
             status.decision.clone_from(record);
         });
     }
 
     /// Returns the oldest Qdrant version among the reachable members, including this task.
-    fn oldest_qdrant(&self, seen: &Observation, decision: &Decision) -> Observed<String> {
-        let members = node_reports(seen, &self.settings.service).filter(|report| {
+    fn oldest_qdrant(&self, observation: &Observation, decision: &Decision) -> Observed<String> {
+        let members = node_reports(observation, &self.settings.service).filter(|report| {
             report.state == NodeState::Member && report.generation == decision.generation
         });
         let others = members.map(|report| (&report.task, report.details.qdrant.as_deref()));
-        let ourselves = (&self.settings.task, self.qdrant.release());
+        let ourselves = (&self.settings.task, self.qdrant.version());
         match oldest(others.chain([ourselves])) {
             Ok(release) => Observed::Known(release),
             Err(why) => Observed::Unknown(why.into()),
@@ -242,26 +268,30 @@ impl Task {
 
 /// Summarizes the local Qdrant's Raft status. `before` is the previous summary.
 fn raft(info: &ClusterInfo, before: Option<Raft>) -> Raft {
-    let unchanged = before.filter(|before| before.commit == info.raft.commit);
+    let unchanged = before.filter(|before| before.commit_index == info.raft.commit);
     // Qdrant never clears the send failures of a removed peer.
     let listed = |uri: &String| info.peers.values().any(|peer| peer.is(uri));
     let failures = info.message_send_failures.iter();
     let failing = failures.filter(|(uri, failures)| failures.count > 0 && listed(uri));
     Raft {
         term: info.raft.term,
-        commit: info.raft.commit,
+        commit_index: info.raft.commit,
         committed: unchanged.map_or_else(Instant::now, |before| before.committed),
         pending: info.raft.pending_operations,
         leader: info.raft.leader.map(PeerId),
-        failing: failing.count(),
+        failing_peers: failing.count(),
     }
 }
 
 /// Returns the disk and memory usage and the alarm names that the node report carries for the status page.
 fn resources(status: &Status) -> NodeResources {
     let vitals = &status.vitals;
-    let disk = vitals.disks.get(&Place::Storage);
-    let mut alarms: Vec<_> = status.raised.iter().map(|alarm| alarm.name).collect();
+    let disk = vitals.disks.get(&DirectoryRole::Storage);
+    let mut alarms: Vec<_> = status
+        .active_alarms
+        .iter()
+        .map(|alarm| alarm.name)
+        .collect();
     alarms.sort_unstable();
     alarms.dedup();
     NodeResources {
@@ -269,7 +299,7 @@ fn resources(status: &Status) -> NodeResources {
         disk_free: disk.map(|disk| disk.free),
         memory_limit: vitals.memory.and_then(|memory| memory.limit),
         memory_used: vitals.memory.and_then(|memory| memory.anonymous),
-        busy: status.seen.busy,
+        busy: status.observations.busy,
         alarms: alarms.iter().map(ToString::to_string).collect(),
     }
 }

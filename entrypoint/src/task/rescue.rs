@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use planner::decision::Decision;
 use planner::membership::rescue;
 use planner::names::{CollectionName, ShardRef};
-use planner::observation::{Child, Observation};
+use planner::observation::{Observation, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{DataLabel, NodeReport, Remedy, RescueStatus};
 use tokio::sync::oneshot;
@@ -29,7 +29,7 @@ pub(crate) struct RescueOrder {
 impl Task {
     pub(super) fn observe_failure(
         &mut self,
-        seen: &Observation,
+        observation: &Observation,
         decision: &Decision,
     ) -> Result<(), DiskError> {
         let before = self.rescue.take();
@@ -40,11 +40,11 @@ impl Task {
             .iter()
             .map(|it| it.collection.clone())
             .collect();
-        let (cause, hangs_on_cause) = match seen.child {
-            Child::Running(_) if self.health.is_serving() => (None, false),
-            Child::Running(Observed::Unknown(_)) => {
+        let (cause, hangs_on_cause) = match observation.qdrant_process {
+            QdrantProcess::Running(_) if self.health.is_serving() => (None, false),
+            QdrantProcess::Running(Observed::Unknown(_)) => {
                 let cause = before.and_then(|before| before.cause);
-                let is_late = cause.is_some() && self.health.cannot_serve(seen);
+                let is_late = cause.is_some() && self.health.cannot_serve(observation);
                 let hangs = is_late && self.disk.work_in_progress()? == cause;
                 (cause, hangs)
             }
@@ -52,7 +52,7 @@ impl Task {
             _ => (self.disk.work_in_progress()?, false),
         };
         self.rescue = Some(RescueStatus {
-            failing: rescue::is_failing(seen, decision, hangs_on_cause),
+            failing: rescue::is_failing(observation, decision, hangs_on_cause),
             cause,
             set_aside,
         });
@@ -65,11 +65,11 @@ impl Task {
     }
 
     /// Applies an order, unless its client has stopped waiting. Returns whether it has changed the disk.
-    pub(super) async fn follow(&mut self, order: RescueOrder, seen: &Observation) -> bool {
+    pub(super) async fn follow(&mut self, order: RescueOrder, observation: &Observation) -> bool {
         if order.outcome.is_closed() {
             return false;
         }
-        let outcome = self.apply(&order.remedy, order.dry_run, seen).await;
+        let outcome = self.apply(&order.remedy, order.dry_run, observation).await;
         let applied = outcome.as_ref().ok().copied().filter(|_| !order.dry_run);
         if let Some(effect) = applied {
             tracing::warn!(
@@ -78,7 +78,7 @@ impl Task {
                 order.remedy
             );
             self.rescue = None;
-            self.memory.allow_restart();
+            self.membership.allow_restart();
             self.qdrant.end_backoff();
         }
         let _client_has_left = order.outcome.send(outcome);
@@ -89,10 +89,10 @@ impl Task {
         &mut self,
         remedy: &Remedy,
         dry_run: bool,
-        seen: &Observation,
+        observation: &Observation,
     ) -> Result<&'static str> {
-        let own = self.shared_status.borrow().status.report();
-        let is_target = rescue::may_apply(remedy, &own, seen);
+        let own = self.shared_state.borrow().status.report();
+        let is_target = rescue::may_apply(remedy, &own, observation);
         ensure!(is_target, "it no longer needs this");
         match remedy {
             Remedy::SetAside(name) => self.set_aside(name, &own, dry_run).await,
@@ -123,10 +123,13 @@ impl Task {
                 Ok("restarts Qdrant and skips the entry")
             }
             Remedy::Release(_) => {
-                rescue::may_release(&self.settings, seen).map_err(|why| anyhow!("{why}"))?;
-                if let (Some(label), false) = (seen.disk.label.clone(), dry_run) {
-                    let held = None;
-                    self.disk.write_label(&DataLabel { held, ..label })?;
+                rescue::may_release(&self.settings, observation).map_err(|why| anyhow!("{why}"))?;
+                if let (Some(label), false) = (observation.disk.label.clone(), dry_run) {
+                    let stopped_for_claim = None;
+                    self.disk.write_label(&DataLabel {
+                        stopped_for_claim,
+                        ..label
+                    })?;
                 }
                 Ok("stops waiting for the claim, and starts Qdrant in its own generation")
             }

@@ -4,23 +4,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::membership::health::HealthMemory;
-use planner::membership::memory::TaskMemory;
+use planner::membership::memory::MembershipState;
 use planner::records::NodeDetails;
 use qdrant_api::Client;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::backup::current_work::CurrentWork;
+use crate::backup::current_assignment::CurrentAssignment;
 use crate::backup::retention_settings;
 use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::worker::BackupWorker;
 use crate::canary::Canary;
 use crate::platform::vitals::{ClientPressure, Sampler};
 use crate::repair::content::ContentVerifier;
-use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
+use crate::repair::{ClockComparer, Controller, Findings, PeerWatch, StaleRecordRemover};
 use crate::restore::Restorer;
 use crate::runtime::leader::JobDriver;
-use crate::runtime::status::{SharedStatus, Status};
+use crate::runtime::status::{SharedState, Status};
 use crate::task::decision_log;
 use crate::verify;
 
@@ -45,21 +45,21 @@ const VITALS_PAUSE: Duration = Duration::from_secs(10);
 async fn sample_vitals(
     mut sampler: Sampler,
     qdrant: Client,
-    shared_status: watch::Sender<SharedStatus>,
+    shared_state: watch::Sender<SharedState>,
 ) {
     let mut pressure = ClientPressure::new();
     loop {
         crate::platform::heap::trim();
-        let pid = shared_status.borrow().status.qdrant_pid();
+        let pid = shared_state.borrow().status.qdrant_pid();
         let (vitals, alarms) = sampler.sample(pid).await;
         let busy = pressure.observe(vitals.cpu, &qdrant).await;
         // Do not notify the status watchers: the next iteration of the reconcile loop publishes the sample.
-        shared_status.send_if_modified(|shared_status| {
+        shared_state.send_if_modified(|shared_state| {
             (
-                shared_status.status.vitals,
-                shared_status.status.seen.resource_alarms,
+                shared_state.status.vitals,
+                shared_state.status.observations.resource_alarms,
             ) = (vitals, alarms);
-            shared_status.status.seen.busy = busy;
+            shared_state.status.observations.busy = busy;
             false
         });
         tokio::time::sleep(VITALS_PAUSE).await;
@@ -68,7 +68,7 @@ async fn sample_vitals(
 
 impl Task {
     /// Starts the background jobs. Returns the task, a receiver for its status, and the canary runner.
-    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<SharedStatus>, Canary) {
+    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<SharedState>, Canary) {
         let TaskParts {
             config,
             identity,
@@ -78,10 +78,10 @@ impl Task {
             observer,
             stop_budget,
             protection,
-            wanted,
+            service_poller,
             ecs,
             waiting_tasks,
-            wakefulness,
+            freeze_detector,
             backup_store,
             restore_sources,
             saved_points,
@@ -92,17 +92,17 @@ impl Task {
             zone: identity.zone.clone(),
             details: NodeDetails {
                 revision: identity.revision.clone(),
-                qdrant: qdrant.release().map(str::to_owned),
+                qdrant: qdrant.version().map(str::to_owned),
                 created: identity.created,
-                size: Some(config.cluster_size),
-                repository: true,
-                other_stores: true,
-                compares: true,
+                cluster_size: Some(config.cluster_size),
+                supports_repository: true,
+                supports_other_stores: true,
+                supports_comparison: true,
                 mixes_tls: qdrant.mixes_tls(),
                 write_fence: qdrant.has_write_fence(),
                 ..NodeDetails::default()
             },
-            child: qdrant.describe(),
+            qdrant_process: qdrant.describe(),
             ..Status::starting(
                 &settings.service,
                 &settings.task,
@@ -111,7 +111,7 @@ impl Task {
             )
         };
         let state = status.state;
-        let (shared_status, reader) = watch::channel(SharedStatus {
+        let (shared_state, reader) = watch::channel(SharedState {
             signals: Default::default(),
             status,
             last_progress: Instant::now(),
@@ -121,7 +121,7 @@ impl Task {
         let driver = JobDriver::new(leadership.clone());
         let (client, mode) = (qdrant.client(), config.repair_mode);
         let prober = observer.prober();
-        let findings = Findings::new(shared_status.clone());
+        let findings = Findings::new(shared_state.clone());
         let controller = driver.spawn(
             "controller",
             cloning!(client, prober, repair_settings, findings, leadership => Controller::new(client, prober, repair_settings, mode, findings, leadership)),
@@ -137,7 +137,7 @@ impl Task {
         );
         let comparer = driver.spawn(
             "clock comparison",
-            cloning!(client, findings, leadership => Comparer::new(client, interval, ordered_writes, findings, leadership)),
+            cloning!(client, findings, leadership => ClockComparer::new(client, interval, ordered_writes, findings, leadership)),
         );
         let content = Arc::new(ContentVerifier::new(
             client.clone(),
@@ -149,35 +149,35 @@ impl Task {
             leadership.clone(),
         ));
         let content = driver.spawn("comparison", move || content.job());
-        let (calls, called) = CurrentWork::new();
+        let (current_backup, called) = CurrentAssignment::new();
         // The restore job runs even if backups are disabled, because the store may hold earlier backups.
         let restorer = driver.spawn(
             "restore",
-            cloning!(config, client, prober, restore_sources, shared_status, leadership => Restorer::new(&config, client, prober, restore_sources, shared_status, leadership)),
+            cloning!(config, client, prober, restore_sources, shared_state, leadership => Restorer::new(&config, client, prober, restore_sources, shared_state, leadership)),
         );
-        let (orders, ordered) = CurrentWork::new();
+        let (current_verification, ordered) = CurrentAssignment::new();
         let verifications = verify::start(
             &config,
-            verify::Parts {
+            verify::Dependencies {
                 backup_store: backup_store.clone(),
                 client: qdrant.client().clone(),
                 task: settings.task.clone(),
-                shared_status: shared_status.clone(),
-                calls: called.clone(),
+                shared_state: shared_state.clone(),
+                current_backup: called.clone(),
             },
             &driver,
             leadership.clone(),
             ordered,
         );
-        let backups = retention_settings(&config).map(|kept| {
+        let backups = retention_settings(&config).map(|retention| {
             let scheduled = scheduler::Settings {
-                    kept,
+                    retention,
                     task: settings.task.clone(),
                     repository: config.uses_repository(),
                     storage: config.qdrant.storage_path.clone(),
-                    stop_leaves: stop_budget.hand_over_left(Duration::ZERO),
+                    final_backup_time: stop_budget.hand_over_left(Duration::ZERO),
                 };
-let scheduler = cloning!(scheduled, client, backup_store, shared_status, leadership => BackupScheduler::new(scheduled, client, backup_store, shared_status, leadership));
+let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadership => BackupScheduler::new(scheduled, client, backup_store, shared_state, leadership));
             let worker = BackupWorker::new(
                 backup_store.clone(),
                 qdrant.client().clone(),
@@ -192,16 +192,16 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
         let sampling = sample_vitals(
             Sampler::new(&config),
             qdrant.client().clone(),
-            shared_status.clone(),
+            shared_state.clone(),
         );
-        let reserve = crate::platform::disk::reserve::keep(config.qdrant.storage_path.clone());
+        let reserve = crate::platform::disk::reserve::maintain(config.qdrant.storage_path.clone());
         let vitals = AbortOnDropHandle::new(tokio::spawn(async {
             tokio::join!(sampling, reserve);
         }));
         let canary = Canary::new(
             qdrant.client().clone(),
             config.canary,
-            shared_status.clone(),
+            shared_state.clone(),
             leadership.clone(),
         );
         let task = Self {
@@ -212,33 +212,33 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_status, leaders
             config,
             identity,
             settings,
-            memory: TaskMemory::default(),
+            membership: MembershipState::default(),
             disk,
             store_records,
             qdrant,
             observer,
-            shared_status,
+            shared_state,
             state,
-            ending: false,
+            is_stopping: false,
             generation: None,
             lease: 0,
             probe_commit: false,
-            last_round: None,
-            wakefulness,
+            last_iteration: None,
+            freeze_detector,
             last_activity: Instant::now(),
             stop_budget,
-            journal: decision_log::Journal::default(),
-            watch: PeerWatch::new(repair_settings),
+            decision_log: decision_log::DecisionLog::default(),
+            peer_watch: PeerWatch::new(repair_settings),
             leadership: leadership_sender,
             protection,
-            wanted,
+            service_poller,
             waiting_tasks,
             members_read: 0,
             controller,
-            calls,
+            current_backup,
             backups,
             backup_store,
-            orders,
+            current_verification,
             _verifications: verifications,
             restorer,
             _jobs: vec![

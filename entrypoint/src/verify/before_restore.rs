@@ -2,8 +2,10 @@
 //! it.
 
 use anyhow::Result;
-use planner::backup::restore::choose::{SkipReason, WantedCollections, choose_backup_to_restore};
-use planner::backup::restore::everything::{RestoreStep, next_restore_step, ours};
+use planner::backup::restore::choose::{DesiredCollections, SkipReason, choose_backup_to_restore};
+use planner::backup::restore::disaster_recovery::{
+    RestoreStep, next_restore_step, progress_of_generation,
+};
 use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
@@ -11,35 +13,43 @@ use tokio::sync::watch as channel;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, cluster_view};
 use crate::qdrant::metadata;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// A backup that must pass a test restore before disaster recovery may use it.
 #[derive(Debug)]
-pub(super) struct Awaited {
+pub(super) struct AwaitedTestRestore {
     pub(super) backup: BackupId,
     /// The Qdrant version that must be able to restore the backup.
-    pub(super) running: String,
+    pub(super) qdrant_version: String,
 }
 
 /// The backup that disaster recovery cannot use until it passes a test restore, if any.
 pub(super) async fn awaited(
     client: &Client,
     backup_store: &BackupStore,
-    shared_status: &channel::Sender<SharedStatus>,
-) -> Result<Option<Awaited>> {
-    let (store, generation) = cluster_view::place(shared_status)?;
-    let record = ours(metadata::RESTORE.read(client).await?, &generation)?;
-    let oldest = shared_status.borrow().status.oldest_qdrant.clone();
-    let (RestoreStep::Choose, Some(running)) = (next_restore_step(&record), oldest.known()) else {
+    shared_state: &channel::Sender<SharedState>,
+) -> Result<Option<AwaitedTestRestore>> {
+    let (store, generation) = cluster_view::store_and_generation(shared_state)?;
+    let record = progress_of_generation(metadata::RESTORE.read(client).await?, &generation)?;
+    let oldest = shared_state.borrow().status.oldest_qdrant.clone();
+    let (RestoreStep::ChooseBackup, Some(qdrant_version)) =
+        (next_restore_step(&record), oldest.known())
+    else {
         return Ok(None);
     };
-    let catalog = BackupCatalog::read(backup_store, &store, running).await?;
-    let choice =
-        choose_backup_to_restore(catalog.seen(), &WantedCollections::All, &record.given_up);
+    let catalog = BackupCatalog::read(backup_store, &store, qdrant_version).await?;
+    let choice = choose_backup_to_restore(
+        catalog.backups(),
+        &DesiredCollections::All,
+        &record.abandoned,
+    );
     let mut skipped = choice.skipped.into_iter();
     let first = skipped.find(|(_, why)| !why.is_settled());
     Ok(first.and_then(|(backup, why)| {
-        let running = running.clone();
-        matches!(why, SkipReason::Newer(..)).then_some(Awaited { backup, running })
+        let qdrant_version = qdrant_version.clone();
+        matches!(why, SkipReason::NewerQdrant(..)).then_some(AwaitedTestRestore {
+            backup,
+            qdrant_version,
+        })
     }))
 }

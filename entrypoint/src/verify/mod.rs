@@ -12,12 +12,12 @@
 //! | [`restore`] | level 2: one file is restored and compared |
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its directory on the local disk |
-//! | [`room`] | how much disk and memory is available to it |
+//! | [`capacity`] | how much disk and memory is available to it |
 
 mod before_restore;
+mod capacity;
 mod read;
 mod restore;
-mod room;
 pub(crate) mod scheduler;
 mod scratch;
 pub(crate) mod scratch_folder;
@@ -25,7 +25,7 @@ pub(crate) mod scratch_folder;
 mod tests;
 pub(crate) mod worker;
 
-use planner::backup::verify::plan::{VerificationOrder, VerificationPace};
+use planner::backup::verify::plan::{VerificationAssignment, VerificationPace};
 use planner::ids::TaskId;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
@@ -36,12 +36,12 @@ use self::scratch::Program;
 use self::scratch_folder::ScratchFolder;
 use self::worker::Verifier;
 use crate::backup::BackupStore;
-use crate::backup::worker::BackupCall;
+use crate::backup::worker::BackupAssignment;
 use crate::config::{Config, Period};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::runtime::leader::{JobDriver, Leadership};
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// Owns the verification scheduler and worker. Dropping it stops both.
 pub(crate) struct Verification {
@@ -50,55 +50,55 @@ pub(crate) struct Verification {
 }
 
 /// The parts of the running task that verification depends on.
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub backup_store: BackupStore,
     /// The client for the local Qdrant.
     pub client: Client,
     /// This task's ID.
     pub task: TaskId,
     /// The status that this task publishes.
-    pub shared_status: channel::Sender<SharedStatus>,
+    pub shared_state: channel::Sender<SharedState>,
     /// The running backup, if any. Verification reads pause while there is one.
-    pub calls: channel::Receiver<Option<BackupCall>>,
+    pub current_backup: channel::Receiver<Option<BackupAssignment>>,
 }
 
 /// Starts the scheduler and the worker. Returns `None` if verification is disabled or the temporary Qdrant for test
 /// restores cannot be set up.
 pub(crate) fn start(
     config: &Config,
-    parts: Parts,
+    parts: Dependencies,
     driver: &JobDriver,
     leadership: Leadership,
-    orders: channel::Receiver<Option<VerificationOrder>>,
+    orders: channel::Receiver<Option<VerificationAssignment>>,
 ) -> Option<Verification> {
     let Period::Every(between) = config.verification else {
         return None;
     };
     let scratch_folder = ScratchFolder::beside(&config.qdrant.storage_path);
     let scratch_folder = scratch_folder.inspect_err(|why| {
-        tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(why));
+        tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", error_chain(why));
     });
     let program = Program::new(&config.qdrant_bin, std::env::vars_os());
     let program = program.inspect_err(|why| {
-        tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(why));
+        tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", error_chain(why));
     });
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
     let pace = VerificationPace::of(between);
-    let (client, store, shared_status) = (
+    let (client, store, shared_state) = (
         parts.client.clone(),
         parts.backup_store.clone(),
-        parts.shared_status.clone(),
+        parts.shared_state.clone(),
     );
     let scheduler = driver.spawn("verification", move || {
         VerificationScheduler::new(
             pace,
             client.clone(),
             store.clone(),
-            shared_status.clone(),
+            shared_state.clone(),
             leadership.clone(),
         )
     });
-    let verifier = Verifier::new(parts, scratch_folder, program, pace.chunk_again());
+    let verifier = Verifier::new(parts, scratch_folder, program, pace.chunk_reread_interval());
     Some(Verification {
         _scheduler: scheduler,
         _verifier: AbortOnDropHandle::new(tokio::spawn(verifier.run(orders))),

@@ -28,7 +28,7 @@ pub(crate) struct Reading {
     /// The files that were checked, each with the level that its check reached.
     pub checked: Vec<(VerificationLevel, CheckedFile)>,
     /// One message for each file or collection that could not be checked.
-    pub unread: Vec<String>,
+    pub unreadable: Vec<String>,
 }
 
 /// Reads all files of a backup. Skips repository chunks that this task verified less than `within` ago.
@@ -50,25 +50,29 @@ pub(crate) async fn read(
             };
             let failed = known.last_failed_read(collection.index, file.shard);
             match read_file(backup_store, listed, failed, within, throttle).await {
-                Err(why) => reading.unread.push(listed.about(&format!("{why:#}"))),
-                Ok((level, wrong)) => {
+                Err(why) => reading
+                    .unreadable
+                    .push(listed.prefix_message(&format!("{why:#}"))),
+                Ok((level, corruption)) => {
                     // If this version cannot parse the collection's configuration, the file passes only level `l0`.
                     // That is not a failure.
-                    let level = match (&config, &wrong) {
+                    let level = match (&config, &corruption) {
                         (Err(_), None) => VerificationLevel::L0,
                         _ => level,
                     };
                     let checked = CheckedFile {
                         index: collection.index,
                         shard: file.shard,
-                        wrong,
+                        corruption,
                     };
                     reading.checked.push((level, checked));
                 }
             }
         }
         if let Err(why) = config {
-            reading.unread.push(format!("{}: {why:#}", collection.name));
+            reading
+                .unreadable
+                .push(format!("{}: {why:#}", collection.name));
         }
     }
     reading

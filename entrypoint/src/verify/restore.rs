@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::verify::samples::{Comparison, Samples, judge};
+use planner::backup::verify::samples::{Comparison, Samples, evaluate_test_restore};
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{
     BackupManifest, CollectionEntry, FileEntry, PartOutcome, PartRecord,
@@ -22,8 +22,8 @@ use crate::backup::folder::required;
 use crate::backup::sample_points::{Sampler, is_intact};
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupStore, FileError};
-use crate::log::chain;
-use crate::store::Sum;
+use crate::log::error_chain;
+use crate::store::StreamDigest;
 
 /// The names of the collection and of the snapshot file in the temporary Qdrant.
 const COLLECTION: &str = "proof";
@@ -44,10 +44,10 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(crate) enum Restored {
     /// The test restore ran, with this result.
-    Judged(Comparison),
+    Compared(Comparison),
     /// The data in the store is missing or does not match the manifest. The caller must confirm this by reading the
     /// file again.
-    OtherBytes,
+    StoredDataCorrupt,
 }
 
 /// Restores one file into `scratch` and compares it with its samples.
@@ -68,10 +68,10 @@ pub(crate) async fn restore(
     create_collection(scratch, collection).await?;
     let folder = scratch.snapshots_of(COLLECTION, 0);
     if !copy(backup_store, manifest, collection, file, &folder, throttle).await? {
-        return Ok(Restored::OtherBytes);
+        return Ok(Restored::StoredDataCorrupt);
     }
     if let Some(refused) = recover(scratch, file).await? {
-        return Ok(Restored::Judged(Comparison::Bad(format!(
+        return Ok(Restored::Compared(Comparison::Differs(format!(
             "Qdrant {running} cannot restore the shard: {refused}"
         ))));
     }
@@ -83,14 +83,14 @@ pub(crate) async fn restore(
     let restored = match &samples {
         Some(samples) => {
             let sampler = Sampler::new(client.clone(), COLLECTION, planner::names::ShardId(0));
-            let restored = sampler.again(samples).await;
+            let restored = sampler.resample(samples).await;
             Some(restored?)
         }
         None => None,
     };
     let same_version = manifest.source.qdrant == running;
     let compared = samples.as_ref().zip(restored.as_ref());
-    Ok(Restored::Judged(judge(
+    Ok(Restored::Compared(evaluate_test_restore(
         file,
         points,
         compared,
@@ -108,13 +108,13 @@ async fn read_samples(
     collection: &CollectionEntry,
     file: &FileEntry,
 ) -> Result<Option<Samples>> {
-    let entry = BackupEntry::Part(collection.index, file.shard, file.peer);
+    let entry = BackupEntry::UploadResult(collection.index, file.shard, file.peer);
     let Some(part) = required::<PartRecord>(backup_store.read(manifest.backup, entry).await)?
     else {
         return Ok(None);
     };
     match part.outcome {
-        PartOutcome::Taken(taken) if (taken.sha256, taken.tree) == (file.sha256, file.tree) => {
+        PartOutcome::Stored(taken) if (taken.sha256, taken.tree) == (file.sha256, file.tree) => {
             match taken.samples {
                 Some(samples) if !is_intact(&samples) => Err(anyhow!(
                     "the sample points in {} do not match their checksum",
@@ -123,7 +123,7 @@ async fn read_samples(
                 samples => Ok(samples),
             }
         }
-        PartOutcome::Taken(_) | PartOutcome::Failed(_) => Err(anyhow!(
+        PartOutcome::Stored(_) | PartOutcome::Failed(_) => Err(anyhow!(
             "the shard upload record {} does not match the backup manifest",
             entry.path()
         )),
@@ -188,8 +188,13 @@ pub(crate) async fn copy(
     folder: &Path,
     throttle: &mut ReadThrottle,
 ) -> Result<bool> {
-    let local =
-        |error: std::io::Error| anyhow!("cannot write to {}: {}", folder.display(), chain(&error));
+    let local = |error: std::io::Error| {
+        anyhow!(
+            "cannot write to {}: {}",
+            folder.display(),
+            error_chain(&error)
+        )
+    };
     tokio::fs::create_dir_all(folder).await.map_err(local)?;
     let mut into = tokio::fs::File::create_new(folder.join(FILE))
         .await
@@ -201,15 +206,15 @@ pub(crate) async fn copy(
         Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
         Err(error) => return Err(error.into()),
     };
-    let mut sum = Sum::default();
+    let mut sum = StreamDigest::default();
     loop {
-        let bytes = match reader.piece().await {
+        let bytes = match reader.next_bytes().await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => break,
             Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
             Err(error) => return Err(error.into()),
         };
-        throttle.pass(bytes.len()).await;
+        throttle.acquire(bytes.len()).await;
         sum.add(&bytes);
         if sum.size() > file.bytes {
             return Ok(false);
@@ -217,7 +222,7 @@ pub(crate) async fn copy(
         into.write_all(&bytes).await.map_err(local)?;
     }
     into.flush().await.map_err(local)?;
-    let stored = sum.done();
+    let stored = sum.finish();
     Ok(file.matches(stored.size, stored.sha256))
 }
 
@@ -239,7 +244,7 @@ async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> 
         let Err(error) = client.recover_shard(COLLECTION, 0, &from, timeout).await else {
             return Ok(None);
         };
-        let why = chain(&error);
+        let why = error_chain(&error);
         let free = scratch.free()?;
         let answered = matches!(error.code(), Some(400 | 500));
         if !answered || !scratch.is_alive() || free < file.bytes {
@@ -267,7 +272,7 @@ async fn wait_until_active(scratch: &Scratch) -> Result<()> {
                 }
                 format!("its state is {states:?}")
             }
-            Err(error) => chain(&error),
+            Err(error) => error_chain(&error),
         };
         if began.elapsed() > ACTIVE_TIMEOUT || !scratch.is_alive() {
             bail!(
@@ -296,12 +301,12 @@ mod tests {
             limits: None,
         };
         let made = of_one_shard(with);
-        let wanted = json!({
+        let desired = json!({
             "vectors": {"size": 4, "distance": "Dot"}, "shard_number": 1,
             "replication_factor": 1, "write_consistency_factor": 1,
             "hnsw_config": {"m": 8},
             "optimizers_config": {"max_optimization_threads": 0, "prevent_unoptimized": null},
         });
-        assert_eq!((made.create, made.change), (wanted, None));
+        assert_eq!((made.create, made.change), (desired, None));
     }
 }

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::verify::plan::{
-    ReadFailures, VerifiableBackup, Verification, VerificationOrder, VerificationPace,
-    choose_verifier, last_by, verification_ages,
+    ReadFailures, VerifiableBackup, Verification, VerificationAssignment, VerificationPace,
+    choose_verifier, last_run_per_task, verification_ages,
 };
 use planner::backup::verify::scheduler::{
     AssignmentState, VerificationChoice, VerificationState, VerificationStep, assignment_state,
     covered_bytes, failure_alarm, retry_delay, timeout,
 };
-use planner::backup::verify::suspects::Suspects;
+use planner::backup::verify::suspects::SuspectBackups;
 use planner::backup::verify::test_restores::TestRestores;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
@@ -24,15 +24,15 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::before_restore::{Awaited, awaited};
-use crate::backup::announced_wait::AnnouncedWait;
-use crate::backup::catalog::{BackupCatalog, Reader};
+use super::before_restore::{AwaitedTestRestore, awaited};
+use crate::backup::catalog::{BackupCatalog, CatalogSource};
+use crate::backup::wait_log::WaitLog;
 use crate::backup::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
-use crate::runtime::status::{SharedStatus, VerificationStatus};
+use crate::runtime::status::{SharedState, VerificationStatus};
 
 /// The bounds of the interval at which a verification's progress is polled.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ pub(crate) struct VerificationScheduler {
     pace: VerificationPace,
     client: Client,
     backup_store: BackupStore,
-    shared_status: channel::Sender<SharedStatus>,
+    shared_state: channel::Sender<SharedState>,
     leadership: Leadership,
     backups: BackupCatalog,
     /// The verifications that ended without a result, each with the time at which it ended.
@@ -53,10 +53,10 @@ pub(crate) struct VerificationScheduler {
     idle_since: Instant,
     /// Whether to start the next verification immediately, because more backups may depend on corrupt packs.
     skips_pause: bool,
-    suspects: Suspects,
+    suspects: SuspectBackups,
     test_restores: TestRestores,
     read_failures: ReadFailures,
-    wait_reason: AnnouncedWait,
+    wait_reason: WaitLog,
     /// Advanced by a verification with any result, and whenever there is nothing to verify.
     progress: Progress,
 }
@@ -68,18 +68,18 @@ struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> Reader<'a> {
-        Reader {
+    fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> CatalogSource<'a> {
+        CatalogSource {
             backup_store,
-            ours: &self.store,
-            running: &self.running,
+            store_id: &self.store,
+            qdrant_version: &self.running,
         }
     }
 }
 
 /// The verification that is currently assigned to a task.
 struct Assignment {
-    order: VerificationOrder,
+    order: VerificationAssignment,
     bytes: u64,
     since: Instant,
     started: bool,
@@ -91,30 +91,30 @@ impl VerificationScheduler {
         pace: VerificationPace,
         client: Client,
         backup_store: BackupStore,
-        shared_status: channel::Sender<SharedStatus>,
+        shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
         Self {
             pace,
             client,
             backup_store,
-            shared_status,
+            shared_state,
             leadership,
             backups: BackupCatalog::with_files(),
             tried: BTreeMap::new(),
             assignment: None,
             idle_since: Instant::now(),
             skips_pause: false,
-            suspects: Suspects::default(),
+            suspects: SuspectBackups::default(),
             test_restores: TestRestores::default(),
             read_failures: ReadFailures::default(),
-            wait_reason: AnnouncedWait::default(),
+            wait_reason: WaitLog::default(),
             progress: Progress::default(),
         }
     }
 
     fn next(&self) -> Next {
-        Next::After((self.pace.between / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))
+        Next::After((self.pace.pause_between / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))
     }
 
     /// Runs one iteration. An error explains why no verification can start.
@@ -123,7 +123,7 @@ impl VerificationScheduler {
             return Ok(());
         };
         let awaited = match leader.restoring {
-            true => awaited(&self.client, &self.backup_store, &self.shared_status).await?,
+            true => awaited(&self.client, &self.backup_store, &self.shared_state).await?,
             false => None,
         };
         let state = VerificationState {
@@ -131,10 +131,10 @@ impl VerificationScheduler {
             is_test_awaited: awaited.is_some(),
             is_assigned: self.assignment.is_some(),
             has_suspects: std::mem::take(&mut self.skips_pause),
-            is_backup_running: self.shared_status.borrow().signals.backup.is_running,
+            is_backup_running: self.shared_state.borrow().signals.backup.is_running,
             idle_for: self.idle_since.elapsed(),
         };
-        match state.next_step(self.pace.between) {
+        match state.next_step(self.pace.pause_between) {
             VerificationStep::Suspend => {
                 self.assignment = None;
                 bail!("backup verification is suspended while the cluster is being restored")
@@ -151,7 +151,7 @@ impl VerificationScheduler {
     async fn assign_if_due(
         &mut self,
         leader: &LeaderContext,
-        awaited: Option<Awaited>,
+        awaited: Option<AwaitedTestRestore>,
     ) -> Result<()> {
         if restore_records::is_running(&self.client).await? {
             // The manual restore needs the memory and disk space that verification would use.
@@ -161,8 +161,8 @@ impl VerificationScheduler {
         if listed.is_empty() {
             // There are no backups, so clear the verification alarms: an operator may have deleted the affected
             // backups.
-            self.shared_status.send_if_modified(|shared_status| {
-                !std::mem::take(&mut shared_status.status.verification.attention).is_empty()
+            self.shared_state.send_if_modified(|shared_state| {
+                !std::mem::take(&mut shared_state.status.verification.attention_messages).is_empty()
             });
             self.idle_since = Instant::now();
             self.progress.advance();
@@ -173,17 +173,19 @@ impl VerificationScheduler {
             .read_new(identity.reader(&self.backup_store), listed.clone())
             .await;
         let backups = self.backups.verifiable();
-        let doubted = match backups.iter().any(|backup| backup.repository) {
-            true => self.backup_store.doubted_packs().await?,
+        let suspect = match backups.iter().any(|backup| backup.repository) {
+            true => self.backup_store.suspect_packs().await?,
             false => BTreeSet::new(),
         };
-        self.suspects.observe(doubted, &listed, &backups);
-        let room = largest_room(leader, &self.shared_status.borrow().status.details);
+        self.suspects.observe(suspect, &listed, &backups);
+        let capacity = largest_capacity(leader, &self.shared_state.borrow().status.details);
         let now = wall_clock()?;
-        self.publish_status(&backups, &identity.running, room, now);
+        self.publish_status(&backups, &identity.running, capacity, now);
         let retry_delay = retry_delay(&self.pace, awaited.is_some());
         self.tried.retain(|_, at| at.elapsed() < retry_delay);
-        let running = awaited.as_ref().map_or(&identity.running, |it| &it.running);
+        let running = awaited
+            .as_ref()
+            .map_or(&identity.running, |it| &it.qdrant_version);
         let choice = VerificationChoice {
             pace: &self.pace,
             awaited: awaited.as_ref().map(|awaited| awaited.backup),
@@ -191,11 +193,11 @@ impl VerificationScheduler {
             suspects: &self.suspects,
             test_restores: &self.test_restores,
             postponed: self.tried.keys().cloned().collect(),
-            capacity: room,
+            capacity,
             now,
         };
         let Some(work) = choice.among(&backups) else {
-            if let Some(Awaited { backup, .. }) = awaited {
+            if let Some(AwaitedTestRestore { backup, .. }) = awaited {
                 bail!(
                     "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
                      without a result, or no task has enough free disk and memory for it"
@@ -222,26 +224,32 @@ impl VerificationScheduler {
 
     async fn assign(
         &mut self,
-        work: Verification,
+        verification: Verification,
         backups: &[VerifiableBackup],
         running: &str,
         now: Utc,
     ) -> Result<()> {
-        let (_, generation) = cluster_view::place(&self.shared_status)?;
-        let view = cluster_view::survey(
+        let (_, generation) = cluster_view::store_and_generation(&self.shared_state)?;
+        let view = cluster_view::read_cluster(
             &self.client,
-            &self.shared_status,
+            &self.shared_state,
             &self.leadership,
             &generation,
         )
         .await?;
-        let bytes = covered_bytes(backups, &work);
-        let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
-        let last = last_by(backups, &work);
-        let peer = choose_verifier(&view, needs, running, &last, self.read_failures.avoided());
-        let peer = peer.map_err(|why| anyhow!("{work} is postponed: {why:#}"))?;
-        let order = VerificationOrder {
-            work,
+        let bytes = covered_bytes(backups, &verification);
+        let needs = matches!(verification, Verification::Restore { .. }).then_some(bytes);
+        let last = last_run_per_task(backups, &verification);
+        let peer = choose_verifier(
+            &view,
+            needs,
+            running,
+            &last,
+            self.read_failures.peers_to_avoid(),
+        );
+        let peer = peer.map_err(|why| anyhow!("{verification} is postponed: {why:#}"))?;
+        let order = VerificationAssignment {
+            verification,
             peer,
             at: now,
         };
@@ -250,7 +258,7 @@ impl VerificationScheduler {
             peer = peer.0,
             bytes,
             "Started verification: {}",
-            order.work
+            order.verification
         );
         self.assignment = Some(Assignment {
             order,
@@ -263,14 +271,14 @@ impl VerificationScheduler {
 
     /// Checks the progress of the assigned verification.
     async fn follow(&mut self, leader: &LeaderContext) -> Result<()> {
-        let ours = self.shared_status.borrow().status.details.clone();
-        let us = self.shared_status.borrow().status.peer_id;
+        let ours = self.shared_state.borrow().status.details.clone();
+        let us = self.shared_state.borrow().status.peer_id;
         let Some(assignment) = &mut self.assignment else {
             return Ok(());
         };
         let peer = assignment.order.peer;
         // If the assigned peer is only briefly unreachable, use its last node report.
-        let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.ending;
+        let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.is_stopping;
         let details = match leader.peers.get(&peer) {
             _ if us == Some(peer) => Some(&ours),
             node => node.filter(|node| !is_lost(node)).map(|node| &node.details),
@@ -280,13 +288,13 @@ impl VerificationScheduler {
                 .abandon("the assigned task is stopping or dead", true)
                 .await;
         };
-        let answer = details.verification.answer.as_ref();
-        let answer = answer.filter(|answer| answer.order == assignment.order);
-        let (reported, age) = (answer.map(|it| &it.stands), assignment.since.elapsed());
+        let answer = details.verification.response.as_ref();
+        let answer = answer.filter(|answer| answer.assignment == assignment.order);
+        let (reported, age) = (answer.map(|it| &it.progress), assignment.since.elapsed());
         match assignment_state(reported, assignment.started, age, assignment.bytes) {
             AssignmentState::Recorded => {
-                let backup = assignment.order.work.backup();
-                if matches!(assignment.order.work, Verification::Read { .. }) {
+                let backup = assignment.order.verification.backup();
+                if matches!(assignment.order.verification, Verification::Read { .. }) {
                     self.read_failures = ReadFailures::default();
                 }
                 self.assignment = None;
@@ -297,11 +305,11 @@ impl VerificationScheduler {
                     .reload_one(identity.reader(&self.backup_store), backup)
                     .await;
                 let backups = self.backups.verifiable();
-                self.skips_pause = !self.suspects.unread(&backups).is_empty();
+                self.skips_pause = !self.suspects.to_reread(&backups).is_empty();
                 self.publish_status(
                     &backups,
                     &identity.running,
-                    largest_room(leader, &ours),
+                    largest_capacity(leader, &ours),
                     wall_clock()?,
                 );
                 Ok(())
@@ -324,7 +332,7 @@ impl VerificationScheduler {
         let Some(assignment) = self.assignment.take() else {
             return Ok(());
         };
-        let work = assignment.order.work;
+        let work = assignment.order.verification;
         if matches!(work, Verification::Read { .. }) {
             self.read_failures
                 .failed(assignment.order.peer, unreachable);
@@ -343,34 +351,40 @@ impl VerificationScheduler {
 
     async fn identity(&self) -> Result<ClusterIdentity> {
         let running = self.client.version().await?;
-        let (store, _) = cluster_view::place(&self.shared_status)?;
+        let (store, _) = cluster_view::store_and_generation(&self.shared_state)?;
         Ok(ClusterIdentity { store, running })
     }
 
     /// Logs why verification is waiting, if the reason has changed. Rate-limited.
     fn log_wait(&mut self, what: String) {
         self.progress.held_up(&what);
-        if self.wait_reason.is_news(what.clone()) {
+        if self.wait_reason.should_log(what.clone()) {
             tracing::info!(event = events::VERIFICATION_WAITS, "{what}");
         }
     }
 
     /// Updates the task's status with how recently backups were verified, and with any verification alarms.
-    fn publish_status(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
+    fn publish_status(
+        &mut self,
+        backups: &[VerifiableBackup],
+        running: &str,
+        capacity: u64,
+        now: Utc,
+    ) {
         let known = Some(verification_ages(backups, running));
         let failure = failure_alarm(backups, running);
         let corrupt = self.suspects.alarm(backups).map(str::to_owned);
-        self.test_restores.observe(backups, running, room, now);
+        self.test_restores.observe(backups, running, capacity, now);
         let overdue = self.test_restores.alarm(&self.pace, backups, now);
         let attention: Vec<_> = corrupt.into_iter().chain(overdue).collect();
         let checked_packs = self.suspects.checked_packs(backups);
-        self.shared_status.send_if_modified(|shared_status| {
-            let status = &mut shared_status.status;
+        self.shared_state.send_if_modified(|shared_state| {
+            let status = &mut shared_state.status;
             let changed = status.verification.ages != known
                 || status.verification.alarm != failure
-                || status.verification.attention != attention;
-            status.verification.attention = attention;
-            shared_status.signals.verification.checked_packs = checked_packs;
+                || status.verification.attention_messages != attention;
+            status.verification.attention_messages = attention;
+            shared_state.signals.verification.checked_packs = checked_packs;
             status.verification.ages = known;
             status.verification.alarm = failure;
             changed
@@ -385,12 +399,12 @@ impl VerificationScheduler {
             .map(|assignment| assignment.order.clone());
         let waits = self.wait_reason.text().map(str::to_owned);
         let waits = waits.unwrap_or_default();
-        self.shared_status.send_if_modified(|shared_status| {
-            let status = &mut shared_status.status;
-            let changed =
-                status.details.verification.order != order || status.verification.waits != waits;
-            status.details.verification.order = order;
-            status.verification.waits = waits;
+        self.shared_state.send_if_modified(|shared_state| {
+            let status = &mut shared_state.status;
+            let changed = status.details.verification.assignment != order
+                || status.verification.wait_reason != waits;
+            status.details.verification.assignment = order;
+            status.verification.wait_reason = waits;
             changed
         });
     }
@@ -414,17 +428,20 @@ impl LeaderJob for VerificationScheduler {
 
     fn due(&self) -> Vec<Due> {
         // Allow for one attempt without a result, and for the running attempt, which reports nothing until it ends.
-        let retry = self.pace.between.saturating_add(self.pace.tried_again);
+        let retry = self
+            .pace
+            .pause_between
+            .saturating_add(self.pace.retry_delay);
         let attempt = self.assignment.as_ref().map(|it| timeout(it.bytes));
         let due = self.progress.due("the next verification");
         vec![due.every(retry).every(attempt.unwrap_or_default())]
     }
 
     fn end(&mut self) {
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.verification = VerificationStatus::default();
-            shared_status.signals.verification = Default::default();
-            shared_status.status.details.verification.order = None;
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.verification = VerificationStatus::default();
+            shared_state.signals.verification = Default::default();
+            shared_state.status.details.verification.assignment = None;
         });
     }
 }
@@ -434,13 +451,13 @@ fn wall_clock() -> Result<Utc> {
 }
 
 /// The size of the largest file that any task of the cluster can test-restore.
-fn largest_room(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
+fn largest_capacity(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
     let others = leader
         .peers
         .values()
-        .map(|peer| peer.details.verification.room);
+        .map(|peer| peer.details.verification.test_restore_capacity);
     match leader.peers.is_empty() {
-        true => ours.verification.room,
+        true => ours.verification.test_restore_capacity,
         false => others.max().unwrap_or(0),
     }
 }

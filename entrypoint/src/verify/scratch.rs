@@ -13,8 +13,8 @@ use anyhow::{Result, bail};
 use qdrant_api::{ApiKey, BaseUrl, Client, Cluster};
 
 use super::scratch_folder::{ScratchFolder, ScratchFolderError};
-use crate::log::chain;
-use crate::qdrant::FOUNDER;
+use crate::log::error_chain;
+use crate::qdrant::BOOTSTRAP_VARIABLE;
 use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, Spec};
 
 /// How long the temporary Qdrant may take to respond and become its own Raft leader.
@@ -55,7 +55,9 @@ impl Program {
         // A bare name is looked up in PATH. Make other paths absolute, because the child runs in another directory.
         let path = match path.components().count() {
             0 | 1 => path.to_owned(),
-            _ => std::path::absolute(path).map_err(|error| NoScratch::Other(chain(&error)))?,
+            _ => {
+                std::path::absolute(path).map_err(|error| NoScratch::Other(error_chain(&error)))?
+            }
         };
         let env = env.into_iter().filter(|(name, _)| is_inherited(name));
         Ok(Self {
@@ -100,7 +102,7 @@ impl Scratch {
         let ports = ports().map_err(|error| {
             other(format!(
                 "cannot find free ports for the temporary Qdrant used for test restores: {}",
-                chain(&error)
+                error_chain(&error)
             ))
         })?;
         let key = uuid::Uuid::new_v4().to_string();
@@ -119,12 +121,12 @@ impl Scratch {
         );
         // Qdrant reads configuration files from its working directory, and writes files there.
         spec.cwd = Some(folder.clone());
-        spec.yields = true;
+        spec.lowest_priority = true;
         let log = File::create(folder.join(LOG));
         let log = log.map_err(|error| {
             other(format!(
                 "cannot create the log file of the temporary Qdrant used for test restores: {}",
-                chain(&error)
+                error_chain(&error)
             ))
         })?;
         spec.output = Output::To(log.into());
@@ -143,7 +145,7 @@ impl Scratch {
             Err(why) => {
                 let last_output = scratch.last_lines();
                 // Ignore a failure to remove the directory: the next start of a temporary Qdrant reports it.
-                let _ = scratch.end().await;
+                let _ = scratch.kill_and_remove().await;
                 Err(other(format!(
                     "the temporary Qdrant used for test restores {why:#}{last_output}"
                 )))
@@ -164,7 +166,7 @@ impl Scratch {
                 }
                 Ok(Cluster::Enabled(info)) if info.leads_itself() => return Ok(()),
                 Ok(_) => "did not elect itself Raft leader".to_owned(),
-                Err(error) => format!("is not responding: {}", chain(&error)),
+                Err(error) => format!("is not responding: {}", error_chain(&error)),
             };
             if began.elapsed() > START_TIMEOUT {
                 bail!(why);
@@ -217,7 +219,7 @@ impl Scratch {
     ///
     /// # Errors
     /// The directory could not be removed.
-    pub(crate) async fn end(self) -> Result<(), ScratchFolderError> {
+    pub(crate) async fn kill_and_remove(self) -> Result<(), ScratchFolderError> {
         self.child.kill();
         self.child.wait().await;
         let scratch_folder = self.scratch_folder.clone();
@@ -242,7 +244,7 @@ fn own_env(
     let text = |text: &str| OsString::from(text);
     [
         // Deliberately bootstraps a separate single-node cluster.
-        (FOUNDER, text("true")),
+        (BOOTSTRAP_VARIABLE, text("true")),
         ("QDRANT__SERVICE__HOST", text("127.0.0.1")),
         ("QDRANT__SERVICE__HTTP_PORT", text(&http.to_string())),
         ("QDRANT__SERVICE__GRPC_PORT", text(&grpc.to_string())),
@@ -297,7 +299,7 @@ fn client(at: SocketAddr, key: &str) -> Result<Client> {
 fn raise_oom_score(pid: u32) {
     let path = format!("/proc/{pid}/oom_score_adj");
     if let Err(error) = fs::write(&path, "1000") {
-        tracing::debug!("Cannot write {path}: {}", chain(&error));
+        tracing::debug!("Cannot write {path}: {}", error_chain(&error));
     }
 }
 
@@ -341,7 +343,7 @@ mod tests {
         let scratch_folder = ScratchFolder::beside(&storage).unwrap();
         let fails = async |program: &str| {
             let program = Program::new(Path::new(program), []).unwrap();
-            chain(&Scratch::start(&scratch_folder, &program).await.unwrap_err())
+            error_chain(&Scratch::start(&scratch_folder, &program).await.unwrap_err())
         };
         let why = fails("/bin/false").await;
         assert!(why.contains("has exited"), "{why}");

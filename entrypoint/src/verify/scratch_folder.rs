@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
 use planner::backup::verify::scratch::{
-    FOLDER, MARK, NotScratch, ObservedFolder, SAYS, may_remove,
+    FOLDER, MARKER_CONTENTS, MARKER_FILE, NotScratch, ObservedFolder, may_remove,
 };
 
 /// An error in creating, inspecting or removing the scratch directory.
@@ -98,9 +98,10 @@ impl ScratchFolder {
         let folder = self.folder();
         let mut builder = fs::DirBuilder::new();
         builder.mode(0o700).create(&folder).at("create", &folder)?;
-        let mark = folder.join(MARK);
+        let mark = folder.join(MARKER_FILE);
         let mut file = File::create_new(&mark).at("create", &mark)?;
-        file.write_all(SAYS.as_bytes()).at("write", &mark)?;
+        file.write_all(MARKER_CONTENTS.as_bytes())
+            .at("write", &mark)?;
         file.sync_all().at("flush", &mark)?;
         Ok(folder)
     }
@@ -130,7 +131,7 @@ impl ScratchFolder {
         // Remove the marker file last, so that the directory is still recognized after an interruption.
         for entry in fs::read_dir(&folder).at("list", &folder)? {
             let entry = entry.at("list", &folder)?;
-            if entry.file_name() != MARK {
+            if entry.file_name() != MARKER_FILE {
                 let path = entry.path();
                 let kind = entry.file_type().at("inspect", &path)?;
                 match kind.is_dir() {
@@ -140,7 +141,7 @@ impl ScratchFolder {
                 .at("remove", &path)?;
             }
         }
-        let mark = folder.join(MARK);
+        let mark = folder.join(MARKER_FILE);
         if mark.symlink_metadata().is_ok() {
             fs::remove_file(&mark).at("remove", &mark)?;
         }
@@ -160,18 +161,18 @@ impl ScratchFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.storage.clone(),
             storage => storage.at("resolve", &self.storage)?,
         };
-        let (mut marked, mut empty) = (false, false);
+        let (mut has_marker, mut empty) = (false, false);
         if metadata.is_dir() {
             let first = fs::read_dir(folder).at("list", folder)?.next();
             empty = first.transpose().at("list", folder)?.is_none();
-            marked = is_valid_marker(&folder.join(MARK))?;
+            has_marker = is_valid_marker(&folder.join(MARKER_FILE))?;
         }
         Ok(Some(ObservedFolder {
             is_folder: metadata.is_dir(),
-            place_is_folder: parent.is_dir(),
+            parent_is_folder: parent.is_dir(),
             same_device: metadata.dev() == parent.dev(),
-            meets_storage: real.starts_with(&storage) || storage.starts_with(&real),
-            marked,
+            overlaps_storage: real.starts_with(&storage) || storage.starts_with(&real),
+            has_marker,
             empty,
         }))
     }
@@ -188,9 +189,9 @@ fn is_valid_marker(mark: &Path) -> Result<bool, ScratchFolderError> {
     }
     let mut text = Vec::new();
     let file = File::open(mark).at("open", mark)?;
-    let limit = SAYS.len() as u64 + 1;
+    let limit = MARKER_CONTENTS.len() as u64 + 1;
     file.take(limit).read_to_end(&mut text).at("read", mark)?;
-    Ok(text == SAYS.as_bytes())
+    Ok(text == MARKER_CONTENTS.as_bytes())
 }
 
 #[cfg(test)]
@@ -247,19 +248,19 @@ mod tests {
         fs::create_dir_all(site.folder()).unwrap();
         fs::write(site.folder().join("theirs"), "x").unwrap();
         refused(NotScratch::Unmarked);
-        fs::write(site.folder().join(MARK), "something else").unwrap();
+        fs::write(site.folder().join(MARKER_FILE), "something else").unwrap();
         refused(NotScratch::Unmarked);
-        fs::remove_file(site.folder().join(MARK)).unwrap();
+        fs::remove_file(site.folder().join(MARKER_FILE)).unwrap();
         let says = dir.path().join("says");
-        fs::write(&says, SAYS).unwrap();
-        symlink(&says, site.folder().join(MARK)).unwrap();
+        fs::write(&says, MARKER_CONTENTS).unwrap();
+        symlink(&says, site.folder().join(MARKER_FILE)).unwrap();
         refused(NotScratch::Unmarked);
         assert!(site.make().is_err());
         assert!(site.folder().join("theirs").exists());
         fs::remove_dir_all(site.folder()).unwrap();
         // The scratch directory is a symlink to the storage directory. It is rejected even though it has a marker file.
         let storage = dir.path().join("storage");
-        fs::write(storage.join(MARK), SAYS).unwrap();
+        fs::write(storage.join(MARKER_FILE), MARKER_CONTENTS).unwrap();
         symlink(&storage, site.folder()).unwrap();
         refused(NotScratch::Folder);
         fs::remove_file(site.folder()).unwrap();

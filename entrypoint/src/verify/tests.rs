@@ -45,7 +45,7 @@ async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
         manifest,
         &VerifiableBackup::of(manifest, Vec::new()),
         LONG,
-        &mut ReadThrottle::open(),
+        &mut ReadThrottle::unlimited(),
     )
     .await
 }
@@ -53,17 +53,17 @@ async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
 /// Verifies the backup, and returns the level and defect of its single result.
 async fn found(bench: &Bench, manifest: &BackupManifest) -> (VerificationLevel, Option<String>) {
     let mut reading = reading(bench, manifest).await;
-    assert!(reading.unread.is_empty(), "{reading:?}");
+    assert!(reading.unreadable.is_empty(), "{reading:?}");
     let (level, checked) = reading.checked.pop().unwrap();
     assert!(reading.checked.is_empty());
-    (level, checked.wrong)
+    (level, checked.corruption)
 }
 
 /// Asserts that verification produced no result because it could not read the backup, for the `expected` reason.
 #[track_caller]
 fn unread(reading: &Reading, expected: &str) {
     assert!(reading.checked.is_empty(), "{reading:?}");
-    assert!(reading.unread[0].contains(expected), "{reading:?}");
+    assert!(reading.unreadable[0].contains(expected), "{reading:?}");
 }
 
 #[tokio::test]
@@ -126,11 +126,11 @@ async fn unparsable_configuration_does_not_fail_a_file() {
     lay(&bench, &manifest);
     bench.lay(FILE, &bytes);
     let reading = reading(&bench, &manifest).await;
-    assert!(reading.unread[0].contains("sparkle"), "{reading:?}");
+    assert!(reading.unreadable[0].contains("sparkle"), "{reading:?}");
     let [(VerificationLevel::L0, checked)] = &reading.checked[..] else {
         panic!("{reading:?}");
     };
-    assert_eq!(checked.wrong, None);
+    assert_eq!(checked.corruption, None);
     let of = |level, checked| planner::records::backup::VerificationRecord {
         checked,
         ..sample::verification(level, sample::now())
@@ -188,7 +188,10 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
     let (store, collection) = (&bench.backup_store, &manifest.collections[0]);
-    let (folder, throttle) = (tempfile::TempDir::new().unwrap(), &mut ReadThrottle::open());
+    let (folder, throttle) = (
+        tempfile::TempDir::new().unwrap(),
+        &mut ReadThrottle::unlimited(),
+    );
     let copied = copy(
         store,
         &manifest,
@@ -199,7 +202,7 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     );
     assert!(!copied.await.unwrap());
     let name = pack.file_name().unwrap().to_str().unwrap();
-    assert!(store.doubted_packs().await.unwrap().contains(name));
+    assert!(store.suspect_packs().await.unwrap().contains(name));
     // A pack that was reported as corrupt is read again, although its chunks were verified earlier.
     let (level, wrong) = found(&bench, &manifest).await;
     assert!(level == VerificationLevel::L0 && wrong.unwrap().contains(name));
@@ -215,12 +218,12 @@ async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
     let mut failure = sample::verification(VerificationLevel::L0, crate::backup::now().unwrap());
-    failure.checked[0].wrong = Some("corrupt".to_owned());
+    failure.checked[0].corruption = Some("corrupt".to_owned());
     let known = VerifiableBackup::of(&manifest, vec![failure]);
     let is_good = async || {
-        let throttle = &mut ReadThrottle::open();
+        let throttle = &mut ReadThrottle::unlimited();
         let reading = read(&bench.backup_store, &manifest, &known, LONG, throttle).await;
-        reading.checked[0].1.wrong.is_none()
+        reading.checked[0].1.corruption.is_none()
     };
     assert!(!is_good().await);
     fs::write(pack, intact).unwrap();
@@ -230,7 +233,7 @@ async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
 #[tokio::test]
 async fn doubted_packs_are_reported_however_many_there_are() {
     let bench = bench(LONG);
-    let doubted = async || bench.backup_store.doubted_packs().await.unwrap();
+    let doubted = async || bench.backup_store.suspect_packs().await.unwrap();
     assert!(doubted().await.is_empty());
     let folder = bench.dir.path().join("restic/doubted");
     fs::create_dir_all(&folder).unwrap();

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use planner::backup::verify::capacity::memory_limit;
 use planner::backup::verify::plan::{
-    VerifiableBackup, Verification, VerificationAnswer, VerificationOrder, VerificationProgress,
+    AssignmentProgress, VerifiableBackup, Verification, VerificationAssignment,
+    VerificationProgress,
 };
-use planner::backup::verify::room::memory_limit;
 use planner::backup::verify::samples::Comparison;
 use planner::ids::TaskId;
 use planner::observed::Observed;
@@ -17,19 +18,19 @@ use planner::records::backup::{
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::Parts;
+use super::Dependencies;
+use super::capacity;
 use super::read::{check_and_confirm, read, records};
 use super::restore::{Restored, restore};
-use super::room;
 use super::scratch::{Program, Scratch};
 use super::scratch_folder::ScratchFolder;
 use crate::backup::check_files::ListedFile;
 use crate::backup::throttle::ReadThrottle;
-use crate::backup::worker::BackupCall;
+use crate::backup::worker::BackupAssignment;
 use crate::backup::{BackupStore, now};
 use crate::events;
-use crate::log::chain;
-use crate::runtime::status::SharedStatus;
+use crate::log::error_chain;
+use crate::runtime::status::SharedState;
 use crate::store::Created;
 
 /// The interval at which free disk and memory are measured.
@@ -46,9 +47,9 @@ pub(crate) struct Verifier {
     /// The client for the local Qdrant.
     client: Client,
     task: TaskId,
-    shared_status: channel::Sender<SharedStatus>,
+    shared_state: channel::Sender<SharedState>,
     /// The running backup, if any. Verification reads pause while a backup runs.
-    calls: channel::Receiver<Option<BackupCall>>,
+    calls: channel::Receiver<Option<BackupAssignment>>,
     scratch_folder: ScratchFolder,
     program: Program,
     /// How long after its verification a repository chunk is skipped instead of being read again.
@@ -57,23 +58,23 @@ pub(crate) struct Verifier {
 
 impl Verifier {
     pub(crate) fn new(
-        parts: Parts,
+        parts: Dependencies,
         scratch_folder: ScratchFolder,
         program: Program,
         chunk_again: Duration,
     ) -> Self {
-        let Parts {
+        let Dependencies {
             backup_store,
             client,
             task,
-            shared_status,
-            calls,
+            shared_state,
+            current_backup: calls,
         } = parts;
         Self {
             backup_store,
             client,
             task,
-            shared_status,
+            shared_state,
             calls,
             scratch_folder,
             program,
@@ -82,7 +83,7 @@ impl Verifier {
     }
 
     /// Runs assigned verifications one after another, until the reconcile loop stops.
-    pub(crate) async fn run(self, orders: channel::Receiver<Option<VerificationOrder>>) {
+    pub(crate) async fn run(self, orders: channel::Receiver<Option<VerificationAssignment>>) {
         self.clear().await;
         tokio::select! {
             () = self.run_orders(orders) => {}
@@ -90,12 +91,12 @@ impl Verifier {
         }
     }
 
-    async fn run_orders(&self, mut orders: channel::Receiver<Option<VerificationOrder>>) {
+    async fn run_orders(&self, mut orders: channel::Receiver<Option<VerificationAssignment>>) {
         let mut done = None;
         loop {
             let order = orders.borrow_and_update().clone();
             let withdrawn = async {
-                let same = |now: &Option<VerificationOrder>| *now == order;
+                let same = |now: &Option<VerificationAssignment>| *now == order;
                 orders.wait_for(|now| !same(now)).await.map(drop)
             };
             let Some(own) = order.clone().filter(|order| done.as_ref() != Some(order)) else {
@@ -106,11 +107,11 @@ impl Verifier {
             };
             self.report(&own, VerificationProgress::Working);
             let progress = self.run_order(&own, withdrawn).await;
-            if let VerificationProgress::Nothing(why) = &progress {
+            if let VerificationProgress::Inconclusive(why) = &progress {
                 tracing::info!(
                     event = events::VERIFICATION_WAITS,
                     "Verification ended without a result: {}: {why}",
-                    own.work
+                    own.verification
                 );
             }
             self.report(&own, progress);
@@ -121,12 +122,12 @@ impl Verifier {
     /// Runs one verification. `withdrawn` completes when the leader withdraws the assignment.
     async fn run_order<T>(
         &self,
-        order: &VerificationOrder,
+        order: &VerificationAssignment,
         withdrawn: impl Future<Output = T>,
     ) -> VerificationProgress {
-        let cancelled = || VerificationProgress::Nothing("cancelled by the leader".to_owned());
+        let cancelled = || VerificationProgress::Inconclusive("cancelled by the leader".to_owned());
         tokio::pin!(withdrawn);
-        match &order.work {
+        match &order.verification {
             Verification::Read { .. } => tokio::select! {
                 done = self.read(order) => answer(done),
                 _ = &mut withdrawn => cancelled(),
@@ -137,7 +138,7 @@ impl Verifier {
                 let scratch = Scratch::start(&self.scratch_folder, &self.program).await;
                 let scratch = match scratch {
                     Ok(scratch) => scratch,
-                    Err(why) => return VerificationProgress::Nothing(chain(&why)),
+                    Err(why) => return VerificationProgress::Inconclusive(error_chain(&why)),
                 };
                 let progress = tokio::select! {
                     biased;
@@ -145,8 +146,12 @@ impl Verifier {
                     done = self.restore(order, &scratch) => answer(done),
                 };
                 // Stop the temporary Qdrant and remove its directory, whatever the outcome.
-                if let Err(why) = scratch.end().await {
-                    tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why));
+                if let Err(why) = scratch.kill_and_remove().await {
+                    tracing::warn!(
+                        event = events::VERIFICATION_SCRATCH,
+                        "{}",
+                        error_chain(&why)
+                    );
                 }
                 progress
             }
@@ -154,13 +159,13 @@ impl Verifier {
     }
 
     /// Verifies a backup by reading all its files (levels `l0` and `l1`).
-    async fn read(&self, order: &VerificationOrder) -> Result<()> {
+    async fn read(&self, order: &VerificationAssignment) -> Result<()> {
         let manifest = self
             .backup_store
-            .expected_manifest(order.work.backup())
+            .expected_manifest(order.verification.backup())
             .await?;
         let qdrant = self.client.version().await?;
-        let mut throttle = ReadThrottle::slow(self.calls.clone());
+        let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
         let known = self.known(&manifest).await?;
         let reading = read(
             &self.backup_store,
@@ -174,33 +179,33 @@ impl Verifier {
         for record in records(reading.checked, of) {
             self.put(&manifest, &known, record).await?;
         }
-        match reading.unread.first() {
+        match reading.unreadable.first() {
             None => Ok(()),
             Some(first) => {
-                let all = reading.unread.len();
+                let all = reading.unreadable.len();
                 Err(anyhow!("{first} (unchecked in total: {all})"))
             }
         }
     }
 
     /// Test-restores one shard file of a backup into a temporary Qdrant (level `l2`).
-    async fn restore(&self, order: &VerificationOrder, scratch: &Scratch) -> Result<()> {
+    async fn restore(&self, order: &VerificationAssignment, scratch: &Scratch) -> Result<()> {
         let manifest = self
             .backup_store
-            .expected_manifest(order.work.backup())
+            .expected_manifest(order.verification.backup())
             .await?;
-        let (collection, file) = file_of(&manifest, &order.work)?;
+        let (collection, file) = file_of(&manifest, &order.verification)?;
         let known = self.known(&manifest).await?;
-        let room = room::here(&self.scratch_folder)?;
-        if file.bytes > room {
+        let capacity = capacity::test_restore_capacity(&self.scratch_folder)?;
+        if file.bytes > capacity {
             bail!(
-                "the shard has {} bytes, but this task can test-restore at most {room}",
+                "the shard has {} bytes, but this task can test-restore at most {capacity}",
                 file.bytes
             );
         }
-        let mut throttle = ReadThrottle::slow(self.calls.clone());
+        let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
         let qdrant = scratch.client().version().await?;
-        let limit = memory_limit(room::free_memory()?);
+        let limit = memory_limit(capacity::free_memory()?);
         let restoring = restore(
             &self.backup_store,
             scratch,
@@ -212,17 +217,17 @@ impl Verifier {
         let restored = tokio::select! {
             biased;
             restored = restoring => restored?,
-            above = room::until_above(scratch.pid(), limit) => {
+            above = capacity::until_above(scratch.pid(), limit) => {
                 above.map_err(|why| anyhow!("{why:#}{}", scratch.last_lines()))?;
                 bail!("the temporary Qdrant used for test restores needs more than {} MiB, half of the free \
                     memory", limit >> 20);
             }
         };
-        let (level, wrong) = match restored {
-            Restored::Judged(Comparison::Good) => (VerificationLevel::L2, None),
-            Restored::Judged(Comparison::Bad(why)) => (VerificationLevel::L2, Some(why)),
-            Restored::Judged(Comparison::Unclear(why)) => bail!(why),
-            Restored::OtherBytes => {
+        let (level, corruption) = match restored {
+            Restored::Compared(Comparison::Matches) => (VerificationLevel::L2, None),
+            Restored::Compared(Comparison::Differs(why)) => (VerificationLevel::L2, Some(why)),
+            Restored::Compared(Comparison::Inconclusive(why)) => bail!(why),
+            Restored::StoredDataCorrupt => {
                 check_and_confirm(
                     &self.backup_store,
                     ListedFile {
@@ -239,7 +244,7 @@ impl Verifier {
         let checked = vec![CheckedFile {
             index: collection.index,
             shard: file.shard,
-            wrong,
+            corruption,
         }];
         let record = self.record(&manifest, level, &qdrant, checked);
         self.put(&manifest, &known, record).await
@@ -288,7 +293,8 @@ impl Verifier {
             self.backup_store.deletion(manifest.backup).await?.is_none(),
             "the backup is being deleted"
         );
-        let earliest = known.time_for(&record, now().context("system time is out of range")?);
+        let earliest =
+            known.next_record_time(&record, now().context("system time is out of range")?);
         for seconds in 0..NAME_ATTEMPTS {
             record.at = earliest.plus(Duration::from_secs(seconds));
             match self.backup_store.create(&record).await {
@@ -306,13 +312,13 @@ impl Verifier {
         ))
     }
 
-    fn report(&self, order: &VerificationOrder, stands: VerificationProgress) {
-        let answer = VerificationAnswer {
-            order: order.clone(),
-            stands,
+    fn report(&self, order: &VerificationAssignment, progress: VerificationProgress) {
+        let answer = AssignmentProgress {
+            assignment: order.clone(),
+            progress,
         };
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.details.verification.answer = Some(answer);
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.details.verification.response = Some(answer);
         });
     }
 
@@ -321,10 +327,13 @@ impl Verifier {
         let mut last_logged = None;
         loop {
             let scratch_folder = self.scratch_folder.clone();
-            let measured = tokio::task::spawn_blocking(move || room::here(&scratch_folder)).await;
+            let measured = tokio::task::spawn_blocking(move || {
+                capacity::test_restore_capacity(&scratch_folder)
+            })
+            .await;
             let measured = measured.map_err(anyhow::Error::from);
-            let (room, why) = match measured.and_then(|room| room) {
-                Ok(room) => (room / CAPACITY_STEP * CAPACITY_STEP, None),
+            let (capacity, why) = match measured.and_then(|capacity| capacity) {
+                Ok(capacity) => (capacity / CAPACITY_STEP * CAPACITY_STEP, None),
                 Err(why) => (0, Some(format!("{why:#}"))),
             };
             if why.is_some() && why != last_logged {
@@ -335,10 +344,14 @@ impl Verifier {
                 );
             }
             last_logged = why;
-            self.shared_status.send_if_modified(|shared_status| {
-                let known = &mut shared_status.status.details.verification.room;
-                let changed = *known != room;
-                *known = room;
+            self.shared_state.send_if_modified(|shared_state| {
+                let known = &mut shared_state
+                    .status
+                    .details
+                    .verification
+                    .test_restore_capacity;
+                let changed = *known != capacity;
+                *known = capacity;
                 changed
             });
             tokio::time::sleep(MEASURE_INTERVAL).await;
@@ -357,8 +370,16 @@ impl Verifier {
                     "Removed the directory left over from an earlier test restore"
                 );
             }
-            Ok(Err(why)) => tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why)),
-            Err(why) => tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why)),
+            Ok(Err(why)) => tracing::warn!(
+                event = events::VERIFICATION_SCRATCH,
+                "{}",
+                error_chain(&why)
+            ),
+            Err(why) => tracing::warn!(
+                event = events::VERIFICATION_SCRATCH,
+                "{}",
+                error_chain(&why)
+            ),
         }
     }
 }
@@ -366,7 +387,7 @@ impl Verifier {
 fn answer(done: Result<()>) -> VerificationProgress {
     match done {
         Ok(()) => VerificationProgress::Recorded,
-        Err(why) => VerificationProgress::Nothing(format!("{why:#}")),
+        Err(why) => VerificationProgress::Inconclusive(format!("{why:#}")),
     }
 }
 
@@ -398,7 +419,7 @@ fn file_of<'a>(
 fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {
     let (backup, level) = (record.backup, record.level);
     for checked in &record.checked {
-        if let Some(wrong) = &checked.wrong {
+        if let Some(wrong) = &checked.corruption {
             let collection = manifest
                 .collections
                 .iter()
@@ -411,7 +432,11 @@ fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {
             );
         }
     }
-    let good = record.checked.iter().filter(|c| c.wrong.is_none()).count();
+    let good = record
+        .checked
+        .iter()
+        .filter(|c| c.corruption.is_none())
+        .count();
     let files = record.checked.len();
     tracing::info!(
         event = events::VERIFICATION_DONE,

@@ -7,11 +7,11 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use super::{AlarmName, Raised};
+use super::{ActiveAlarm, AlarmName};
 
 /// How long due work may go without progress. It is independent of the configured intervals, which can be shorter than
 /// a delay on a busy machine.
-pub const LIMIT: Duration = Duration::from_secs(30 * 60);
+pub const MAX_LATENESS: Duration = Duration::from_secs(30 * 60);
 /// How long work may be unlisted without losing its clock. The job of a new term needs some time to find its work.
 const UNLISTED: Duration = Duration::from_secs(60);
 /// The most that one observation adds to a clock. After a longer gap it is unknown whether this task was the leader.
@@ -25,7 +25,7 @@ pub struct DueWork<'a> {
     /// Identifies the work within its job.
     pub work: &'a str,
     /// The time since the work last made progress; `None` if the job has seen none.
-    pub idle: Option<Duration>,
+    pub idle_for: Option<Duration>,
     /// How long the work may go without progress.
     pub limit: Duration,
     /// What last held the work up; empty if nothing is known.
@@ -34,18 +34,18 @@ pub struct DueWork<'a> {
 
 /// Whether this task's jobs are expected to make progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum JobExpectation {
     /// Another task is the leader, or none is.
     Follower,
     /// This task is the leader, but its jobs wait for an operator's pause or a running restore.
-    Excused,
+    LeaderOnHold,
     /// This task is the leader.
     Leader,
 }
 
 /// The clocks of the work that this task's jobs have listed.
 #[derive(Debug, Default)]
-pub struct Stalls(BTreeMap<(&'static str, String), Clock>);
+pub struct StallTracker(BTreeMap<(&'static str, String), Clock>);
 
 #[derive(Debug, Default)]
 struct Clock {
@@ -60,10 +60,15 @@ struct Clock {
     interrupted: bool,
 }
 
-impl Stalls {
+impl StallTracker {
     /// Advances the clocks by `passed`, and returns `job_stalled` if any of the `due` work is over its limit.
-    pub fn observe(&mut self, passed: Duration, duty: Duty, due: &[DueWork<'_>]) -> Option<Raised> {
-        if duty == Duty::Follower {
+    pub fn observe(
+        &mut self,
+        passed: Duration,
+        duty: JobExpectation,
+        due: &[DueWork<'_>],
+    ) -> Option<ActiveAlarm> {
+        if duty == JobExpectation::Follower {
             // After the limit, another leader has had the time to do the work or to raise the alarm itself.
             self.0.retain(|_, clock| {
                 clock.interrupted = true;
@@ -78,7 +83,7 @@ impl Stalls {
             clock.unlisted = clock.unlisted.saturating_add(passed);
         }
         let counted = match duty {
-            Duty::Leader => passed,
+            JobExpectation::Leader => passed,
             _ => Duration::ZERO,
         };
         // For each job, its first stalled work with the reason, and the number of others.
@@ -106,7 +111,7 @@ impl Stalls {
                 _ => format!("the {job} job has stalled on {work} (and {others} more): {reason}"),
             });
         let text = texts.reduce(|one, other| format!("{one}; {other}"))?;
-        Some(Raised::new(AlarmName::JobStalled, text))
+        Some(ActiveAlarm::new(AlarmName::JobStalled, text))
     }
 }
 
@@ -114,7 +119,7 @@ impl Clock {
     fn advance(&mut self, counted: Duration, due: &DueWork<'_>) {
         self.unlisted = Duration::ZERO;
         self.waited = self.waited.saturating_add(counted);
-        if let Some(idle) = due.idle.filter(|idle| *idle < self.waited) {
+        if let Some(idle) = due.idle_for.filter(|idle| *idle < self.waited) {
             *self = Self {
                 waited: idle,
                 ..Self::default()
@@ -126,20 +131,25 @@ impl Clock {
 
 #[cfg(test)]
 mod tests {
-    use super::Duty::{Excused, Follower, Leader};
+    use super::JobExpectation::{Follower, Leader, LeaderOnHold};
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
     const STUCK: DueWork<'static> = DueWork {
         job: "comparison",
         work: "shard c/0",
-        idle: None,
-        limit: LIMIT,
+        idle_for: None,
+        limit: MAX_LATENESS,
         reason: "",
     };
 
     /// Observes once a minute, and returns the alarm's text after the last observation.
-    fn after(stalls: &mut Stalls, minutes: u32, duty: Duty, due: &[DueWork<'_>]) -> Option<String> {
+    fn after(
+        stalls: &mut StallTracker,
+        minutes: u32,
+        duty: JobExpectation,
+        due: &[DueWork<'_>],
+    ) -> Option<String> {
         let mut alarm = None;
         for _ in 0..minutes {
             alarm = stalls.observe(MINUTE, duty, due);
@@ -149,7 +159,7 @@ mod tests {
 
     #[test]
     fn one_alarm_names_each_stalled_job_with_its_reason_until_it_advances() {
-        let stalls = &mut Stalls::default();
+        let stalls = &mut StallTracker::default();
         let refused = DueWork {
             reason: "refused",
             ..STUCK
@@ -170,7 +180,7 @@ mod tests {
              the comparison job has stalled on shard c/0 (and 1 more): refused"
         );
         let advancing = DueWork {
-            idle: Some(MINUTE * 29),
+            idle_for: Some(MINUTE * 29),
             ..STUCK
         };
         assert_eq!(after(stalls, 1, Leader, &[advancing]), None);
@@ -179,9 +189,9 @@ mod tests {
 
     #[test]
     fn old_progress_does_not_count_against_a_new_leader() {
-        let stalls = &mut Stalls::default();
+        let stalls = &mut StallTracker::default();
         let old = DueWork {
-            idle: Some(LIMIT * 100),
+            idle_for: Some(MAX_LATENESS * 100),
             ..STUCK
         };
         assert_eq!(after(stalls, 29, Leader, &[old]), None);
@@ -190,16 +200,16 @@ mod tests {
 
     #[test]
     fn a_pause_stops_the_clock_without_resetting_it() {
-        let stalls = &mut Stalls::default();
+        let stalls = &mut StallTracker::default();
         assert_eq!(after(stalls, 20, Leader, &[STUCK]), None);
-        assert_eq!(after(stalls, 7 * 24 * 60, Excused, &[STUCK]), None);
+        assert_eq!(after(stalls, 7 * 24 * 60, LeaderOnHold, &[STUCK]), None);
         assert_eq!(after(stalls, 9, Leader, &[STUCK]), None);
         assert!(after(stalls, 1, Leader, &[STUCK]).is_some());
     }
 
     #[test]
     fn short_terms_add_up() {
-        let stalls = &mut Stalls::default();
+        let stalls = &mut StallTracker::default();
         for _ in 0..9 {
             // The job of a new term lists its work only after a while.
             assert_eq!(after(stalls, 1, Leader, &[]), None);
@@ -213,7 +223,7 @@ mod tests {
     #[test]
     fn a_clock_is_dropped_after_a_long_term_of_another_leader_or_when_the_work_is_not_due() {
         for (minutes, duty) in [(31, Follower), (2, Leader)] {
-            let stalls = &mut Stalls::default();
+            let stalls = &mut StallTracker::default();
             assert!(after(stalls, 30, Leader, &[STUCK]).is_some());
             assert_eq!(after(stalls, minutes, duty, &[]), None);
             assert_eq!(after(stalls, 29, Leader, &[STUCK]), None, "{duty:?}");
@@ -222,13 +232,13 @@ mod tests {
 
     #[test]
     fn the_limit_of_a_long_attempt_holds_until_the_next_progress() {
-        let stalls = &mut Stalls::default();
+        let stalls = &mut StallTracker::default();
         let long = DueWork {
-            limit: LIMIT * 4,
+            limit: MAX_LATENESS * 4,
             ..STUCK
         };
         let advanced = DueWork {
-            idle: Some(Duration::ZERO),
+            idle_for: Some(Duration::ZERO),
             ..STUCK
         };
         assert_eq!(after(stalls, 100, Leader, &[long]), None);
@@ -239,6 +249,9 @@ mod tests {
 
     #[test]
     fn a_frozen_task_does_not_blame_its_jobs() {
-        assert_eq!(Stalls::default().observe(LIMIT, Leader, &[STUCK]), None);
+        assert_eq!(
+            StallTracker::default().observe(MAX_LATENESS, Leader, &[STUCK]),
+            None
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::release::is_older;
 
 /// A directory in `sets/` whose name is a valid backup ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownBackup {
+pub struct CatalogedBackup {
     /// The backup ID, which is also the directory name.
     pub id: BackupId,
     /// The state derived from the records in the backup's directory.
@@ -32,18 +32,17 @@ pub struct KnownBackup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupState {
     /// The backup is finished: it has a manifest.
-    Made(BackupContents),
+    Finished(BackupContents),
     /// The backup has a plan or a tombstone written by this cluster, but no manifest.
     Unfinished {
         /// How long the backup has been unfinished, as observed on this task's clock.
         age: Duration,
     },
-    /// The backup's directory is empty.
-    Bare,
+    EmptyDirectory,
     /// The directory belongs to another cluster, has no backup plan, or has an invalid record. Holds the reason.
     Foreign(String),
     /// The backup's directory could not be read. Holds the error message.
-    Unread(String),
+    Unreadable(String),
 }
 
 /// A summary of a finished backup's manifest and verification results.
@@ -52,21 +51,21 @@ pub struct BackupContents {
     /// What triggered the backup.
     pub origin: BackupOrigin,
     /// Whether the backup covers all collections rather than a single one.
-    pub all: bool,
+    pub covers_all_collections: bool,
     /// The cluster generation in which the backup was taken.
     pub generation: GenerationId,
     /// The Qdrant version that created the backup, if it may be newer than the version that would restore it.
-    pub newer: Option<String>,
+    pub newer_qdrant_version: Option<String>,
     /// The status of each collection in the manifest.
     pub collections: BTreeMap<CollectionName, BackedUpCollection>,
     /// Collections known to have been deleted, each with the first backup taken after its deletion.
-    pub deleted: BTreeMap<CollectionName, BackupId>,
+    pub deleted_collections: BTreeMap<CollectionName, BackupId>,
     /// The total size of the backup's files.
     pub bytes: u64,
     /// Whether the files are in the restic repository rather than in separate archives.
-    pub repository: bool,
+    pub is_in_repository: bool,
     /// How long the backup took.
-    pub seconds: u64,
+    pub duration_seconds: u64,
 }
 
 /// The status of one collection within a backup.
@@ -75,20 +74,20 @@ pub struct BackedUpCollection {
     /// Whether the backup contains every shard of the collection.
     pub complete: bool,
     /// Whether one of the collection's files failed verification.
-    pub failed: bool,
+    pub failed_verification: bool,
     /// Whether one of the collection's files failed a test restore, with any Qdrant version. This is only displayed;
     /// decisions use `failed`.
     pub test_restore_failed: bool,
     /// The highest verification level that all files of the collection passed, with any Qdrant version.
     pub verified: Option<VerificationLevel>,
     /// Whether all files of the collection passed a test restore with the Qdrant version that would restore them.
-    pub restored: bool,
+    pub passed_test_restore: bool,
 }
 
 impl BackedUpCollection {
     /// Whether the collection is complete and has not failed verification.
-    pub fn is_good(&self) -> bool {
-        self.complete && !self.failed
+    pub fn is_restorable(&self) -> bool {
+        self.complete && !self.failed_verification
     }
 }
 
@@ -103,29 +102,29 @@ impl BackupContents {
             .iter()
             .filter(|p| p.backup == manifest.backup)
             .collect();
-        let repository = manifest.format == REPOSITORY_FORMAT;
+        let is_in_repository = manifest.format == REPOSITORY_FORMAT;
         let collection_status = |entry: &CollectionEntry| {
-            let (mut failed, mut test_restore_failed) = (false, false);
+            let (mut failed_verification, mut test_restore_failed) = (false, false);
             for file in &entry.files {
                 let findings = Findings::of(verifications.iter().copied(), entry.index, file.shard);
-                failed |= findings.is_failed(repository, running);
+                failed_verification |= findings.is_failed(is_in_repository, running);
                 test_restore_failed |= findings.has_failed_test_restore();
             }
             BackedUpCollection {
                 complete: entry.complete,
-                failed,
+                failed_verification,
                 test_restore_failed,
-                verified: verified(entry, &verifications),
-                restored: restored(entry, &verifications, running),
+                verified: verified_level(entry, &verifications),
+                passed_test_restore: restored(entry, &verifications, running),
             }
         };
         let made_by = &manifest.source.qdrant;
         let entries = manifest.collections.iter();
         Self {
             origin: manifest.origin,
-            all: manifest.scope == BackupScope::All,
+            covers_all_collections: manifest.scope == BackupScope::All,
             generation: manifest.source.generation.clone(),
-            newer: match is_older(Some(running), Some(made_by)) {
+            newer_qdrant_version: match is_older(Some(running), Some(made_by)) {
                 Some(false) => None,
                 Some(true) | None => Some(made_by.clone()),
             },
@@ -133,10 +132,10 @@ impl BackupContents {
                 .clone()
                 .map(|e| (e.name.clone(), collection_status(e)))
                 .collect(),
-            deleted: manifest.deleted.clone(),
+            deleted_collections: manifest.deleted_collections.clone(),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
-            repository,
-            seconds: manifest
+            is_in_repository,
+            duration_seconds: manifest
                 .ended
                 .unix()
                 .saturating_sub(manifest.started.unix()),
@@ -144,7 +143,7 @@ impl BackupContents {
     }
 
     /// Whether at least one collection in the backup has all its shards.
-    pub fn has_complete(&self) -> bool {
+    pub fn has_complete_collection(&self) -> bool {
         self.collections
             .values()
             .any(|collection| collection.complete)
@@ -152,11 +151,15 @@ impl BackupContents {
 
     /// Whether the backup covers all collections, and each is complete and has not failed verification.
     pub fn is_complete(&self) -> bool {
-        self.all && self.collections.values().all(BackedUpCollection::is_good)
+        self.covers_all_collections
+            && self
+                .collections
+                .values()
+                .all(BackedUpCollection::is_restorable)
     }
 
     /// The highest verification level that the whole backup passed.
-    pub fn verified(&self) -> Option<VerificationLevel> {
+    pub fn verified_level(&self) -> Option<VerificationLevel> {
         let least = self
             .collections
             .values()
@@ -167,11 +170,11 @@ impl BackupContents {
 
     /// Whether this is a scheduled or final backup. Retention never deletes manual backups.
     pub(crate) fn is_automatic(&self) -> bool {
-        self.origin != BackupOrigin::Hand
+        self.origin != BackupOrigin::Manual
     }
 }
 
-fn verified(
+fn verified_level(
     entry: &CollectionEntry,
     verifications: &[&VerificationRecord],
 ) -> Option<VerificationLevel> {
@@ -184,7 +187,7 @@ fn verified(
                 .any(|verification| {
                     let mut checked = verification.checked.iter();
                     checked.any(|c| {
-                        c.index == entry.index && c.shard == file.shard && c.wrong.is_none()
+                        c.index == entry.index && c.shard == file.shard && c.corruption.is_none()
                     })
                 })
         })
@@ -202,25 +205,27 @@ fn restored(entry: &CollectionEntry, verifications: &[&VerificationRecord], runn
     };
     entry.files.iter().all(|file| {
         let mut checked = tests().flat_map(|verification| &verification.checked);
-        checked.any(|c| c.index == entry.index && c.shard == file.shard && c.wrong.is_none())
+        checked.any(|c| c.index == entry.index && c.shard == file.shard && c.corruption.is_none())
     })
 }
 
-impl KnownBackup {
+impl CatalogedBackup {
     /// The contents of the backup, if it belongs to this cluster and has a manifest and no tombstone.
     pub fn contents(&self) -> Option<&BackupContents> {
         match &self.state {
-            BackupState::Made(contents) if !self.tombstoned => Some(contents),
+            BackupState::Finished(contents) if !self.tombstoned => Some(contents),
             _ => None,
         }
     }
 }
 
 /// The newest finished backup that covers all collections.
-pub(super) fn newest_of_all(backups: &[KnownBackup]) -> Option<(BackupId, &BackupContents)> {
+pub(super) fn newest_full_backup(
+    backups: &[CatalogedBackup],
+) -> Option<(BackupId, &BackupContents)> {
     let made = backups
         .iter()
         .filter_map(|backup| Some((backup.id, backup.contents()?)));
-    made.filter(|(_, contents)| contents.all)
+    made.filter(|(_, contents)| contents.covers_all_collections)
         .max_by_key(|(id, _)| *id)
 }

@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use crate::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::ids::StoreId;
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
@@ -17,12 +17,11 @@ use crate::records::backup::{BackupManifest, BackupPlan, Tombstone, Verification
 pub enum RecordRead<R> {
     /// The record does not exist.
     Absent,
-    /// The record is valid.
-    Good(R),
+    Valid(R),
     /// The record exists but is invalid.
-    Refused(RecordRefusal),
+    Invalid(RecordRefusal),
     /// The record could not be read. Holds the error message.
-    Unread(String),
+    Unreadable(String),
 }
 
 /// The records read from one backup's directory.
@@ -51,12 +50,12 @@ pub struct BackupFolder {
 
 /// Derives the state of a backup. `ours` is the ID of this cluster's store, and `running` is the Qdrant version that a
 /// restore would use.
-pub fn known_backup(folder: &BackupFolder, ours: &StoreId, running: &str) -> KnownBackup {
-    KnownBackup {
+pub fn catalog_entry(folder: &BackupFolder, ours: &StoreId, running: &str) -> CatalogedBackup {
+    CatalogedBackup {
         id: folder.id,
         state: state(folder, ours, running).unwrap_or_else(|other| *other),
         pinned: folder.pinned,
-        tombstoned: matches!(folder.tombstone, RecordRead::Good(_)),
+        tombstoned: matches!(folder.tombstone, RecordRead::Valid(_)),
         restoring: folder.restoring,
     }
 }
@@ -78,16 +77,16 @@ fn state(
         return Err(BackupState::Foreign(format!("it belongs to cluster {other}")).into());
     }
     match (manifest, &folder.verifications) {
-        (Some(_), Observed::Unknown(why)) => Err(BackupState::Unread(why.clone()).into()),
-        (Some(manifest), Observed::Known(verifications)) => Ok(BackupState::Made(
+        (Some(_), Observed::Unknown(why)) => Err(BackupState::Unreadable(why.clone()).into()),
+        (Some(manifest), Observed::Known(verifications)) => Ok(BackupState::Finished(
             BackupContents::of(manifest, verifications, running),
         )),
         // Deletion removes the plan and the tombstone last. A directory with neither was never a backup of this
         // cluster, or was left by a controller that died before it wrote the plan.
         (None, _) if plan.is_none() && tombstone.is_none() => Ok(match &folder.empty {
-            Observed::Known(true) => BackupState::Bare,
+            Observed::Known(true) => BackupState::EmptyDirectory,
             Observed::Known(false) => BackupState::Foreign("it has no plan".to_owned()),
-            Observed::Unknown(why) => BackupState::Unread(why.clone()),
+            Observed::Unknown(why) => BackupState::Unreadable(why.clone()),
         }),
         (None, _) => Ok(BackupState::Unfinished { age: folder.age }),
     }
@@ -96,8 +95,8 @@ fn state(
 fn valid_record<R>(found: &RecordRead<R>) -> Result<Option<&R>, Box<BackupState>> {
     match found {
         RecordRead::Absent => Ok(None),
-        RecordRead::Good(record) => Ok(Some(record)),
-        RecordRead::Refused(why) => Err(BackupState::Foreign(why.to_string()).into()),
-        RecordRead::Unread(why) => Err(BackupState::Unread(why.clone()).into()),
+        RecordRead::Valid(record) => Ok(Some(record)),
+        RecordRead::Invalid(why) => Err(BackupState::Foreign(why.to_string()).into()),
+        RecordRead::Unreadable(why) => Err(BackupState::Unreadable(why.clone()).into()),
     }
 }

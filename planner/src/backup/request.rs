@@ -20,13 +20,13 @@ use crate::time::Utc;
 /// A backup request older than this is dropped, because the requester is unlikely to be waiting anymore.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
 /// A new backup request cannot replace a pending one that is younger than this. Only one request can be pending.
-pub const HOLDS_PLACE_FOR: Duration = Duration::from_secs(15 * 60);
+pub const BLOCKS_OTHER_REQUESTS_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// A request for a manual backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
     /// The requester, and the token that identifies the request.
-    pub asked: Requester,
+    pub requester: Requester,
     /// Which collections to back up.
     pub scope: BackupScope,
     /// When the request was made, by the clock of the task that accepted it.
@@ -43,9 +43,9 @@ pub struct RequestInput {
     /// The backups in the store.
     pub backups: Observed<StoredBackups>,
     /// The running backup, with the token of its request if it is a manual backup.
-    pub under_way: Option<(BackupId, Option<Token>)>,
+    pub running_backup: Option<(BackupId, Option<Token>)>,
     /// Whether a scheduled backup is due, or `None` if the schedule was not checked.
-    pub clock: Option<schedule::DueBackup>,
+    pub schedule: Option<schedule::DueBackup>,
     /// Why backups are on hold, if they are.
     pub hold: Option<HoldReason>,
 }
@@ -56,7 +56,7 @@ pub struct StoredBackups {
     /// The latest backup ID in use, including the IDs of invalid backups and those of other clusters.
     pub latest: Option<BackupId>,
     /// The backup created for each request, by request token.
-    pub asked: BTreeMap<Token, BackupId>,
+    pub by_request_token: BTreeMap<Token, BackupId>,
 }
 
 /// What to do with a backup request.
@@ -67,7 +67,7 @@ pub enum RequestDecision {
     /// Leave the request pending.
     Waits(RequestWaits),
     /// Remove the request: its backup has already been started.
-    Taken(BackupId),
+    AlreadyStarted(BackupId),
     /// Remove the request without taking a backup.
     Dropped(RequestDropped),
 }
@@ -77,19 +77,19 @@ pub enum RequestDecision {
 pub enum RequestWaits {
     /// Another backup is running.
     #[display("backup {_0} is in progress")]
-    UnderWay(BackupId),
+    BackupRunning(BackupId),
     /// A scheduled backup is due, or the schedule has not been checked.
     #[display("the scheduled backup runs first")]
-    Clock,
+    ScheduledBackupFirst,
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
-    Unread(String),
+    Unreadable(String),
     /// Backups are on hold.
     #[display("{_0}")]
     Hold(HoldReason),
     /// The backup ID would be in the future, because another task's clock is or was ahead.
     #[display("the backup ID {_0} is in the future according to this task's clock")]
-    Early(BackupId),
+    IdInFuture(BackupId),
 }
 
 /// Why a backup request is dropped.
@@ -103,7 +103,7 @@ pub enum RequestDropped {
     },
     /// The request is dated so far in the future that one of the two clocks must be wrong.
     #[display("the request is dated {} s ahead of this task's clock: one of the two clocks is wrong", by.as_secs())]
-    Ahead {
+    DatedInFuture {
         /// How far the request's time is ahead of this task's clock.
         by: Duration,
     },
@@ -117,15 +117,15 @@ pub fn age(at: Utc, now: Utc) -> Duration {
 
 /// Decides whether a backup request starts a backup now, stays pending or is removed.
 pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestDecision {
-    let token = &request.asked.token;
-    if let Some((backup, Some(made_for))) = &input.under_way
+    let token = &request.requester.token;
+    if let Some((backup, Some(made_for))) = &input.running_backup
         && made_for == token
     {
-        return RequestDecision::Taken(*backup);
+        return RequestDecision::AlreadyStarted(*backup);
     }
     let backups = input.backups.known();
-    if let Some(backup) = backups.and_then(|backups| backups.asked.get(token)) {
-        return RequestDecision::Taken(*backup);
+    if let Some(backup) = backups.and_then(|backups| backups.by_request_token.get(token)) {
+        return RequestDecision::AlreadyStarted(*backup);
     }
     let age = input.now.since(request.at);
     if age > EXPIRES_AFTER {
@@ -133,25 +133,27 @@ pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestD
     }
     let by = request.at.since(input.now);
     if by > EXPIRES_AFTER {
-        return RequestDecision::Dropped(RequestDropped::Ahead { by });
+        return RequestDecision::Dropped(RequestDropped::DatedInFuture { by });
     }
-    if let Some((backup, _)) = input.under_way {
-        return RequestDecision::Waits(RequestWaits::UnderWay(backup));
+    if let Some((backup, _)) = input.running_backup {
+        return RequestDecision::Waits(RequestWaits::BackupRunning(backup));
     }
     if let Some(hold) = input.hold {
         return RequestDecision::Waits(RequestWaits::Hold(hold));
     }
     let backups = match &input.backups {
         Observed::Known(backups) => backups,
-        Observed::Unknown(why) => return RequestDecision::Waits(RequestWaits::Unread(why.clone())),
+        Observed::Unknown(why) => {
+            return RequestDecision::Waits(RequestWaits::Unreadable(why.clone()));
+        }
     };
     // A due scheduled backup runs first, because its ID is earlier than any ID that a manual backup could get now.
-    if matches!(input.clock, None | Some(schedule::DueBackup::Due(_))) {
-        return RequestDecision::Waits(RequestWaits::Clock);
+    if matches!(input.schedule, None | Some(schedule::DueBackup::Due(_))) {
+        return RequestDecision::Waits(RequestWaits::ScheduledBackupFirst);
     }
     let backup = requested_backup_id(request.at, backups.latest, input.interval);
     match backup.time() > input.now {
-        true => RequestDecision::Waits(RequestWaits::Early(backup)),
+        true => RequestDecision::Waits(RequestWaits::IdInFuture(backup)),
         false => RequestDecision::Due(backup),
     }
 }
@@ -161,5 +163,5 @@ pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestD
 pub fn requested_backup_id(at: Utc, latest: Option<BackupId>, interval: Interval) -> BackupId {
     let after = |latest: BackupId| latest.time().plus(Duration::from_secs(1));
     let free = latest.map_or(at, after);
-    interval.by_hand(at.max(free))
+    interval.manual_backup_id(at.max(free))
 }

@@ -26,9 +26,9 @@ pub struct Interval(u64);
 /// The error for an interval that does not divide a day evenly.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 #[display("{_0:?} does not divide a day evenly into whole seconds; use an interval such as 15m")]
-pub struct BadInterval(Duration);
+pub struct InvalidInterval(Duration);
 
-impl core::error::Error for BadInterval {}
+impl core::error::Error for InvalidInterval {}
 
 impl Default for Interval {
     fn default() -> Self {
@@ -41,10 +41,12 @@ impl Interval {
     ///
     /// # Errors
     /// Fails if `length` is not a whole number of seconds or does not divide a day evenly.
-    pub fn new(length: Duration) -> Result<Self, BadInterval> {
+    pub fn new(length: Duration) -> Result<Self, InvalidInterval> {
         let seconds = length.as_secs();
         let divides = seconds > 0 && DAY.is_multiple_of(seconds) && length.subsec_nanos() == 0;
-        divides.then_some(Self(seconds)).ok_or(BadInterval(length))
+        divides
+            .then_some(Self(seconds))
+            .ok_or(InvalidInterval(length))
     }
 
     /// The interval as a duration.
@@ -89,7 +91,7 @@ impl Interval {
     }
 
     /// The ID for a manual backup: the current second, or the next one if the current second is a scheduled time.
-    pub fn by_hand(self, now: Utc) -> BackupId {
+    pub fn manual_backup_id(self, now: Utc) -> BackupId {
         match self.scheduled_time(now) == now && self.0 > 1 {
             true => BackupId::at(now.plus(Duration::from_secs(1))),
             false => BackupId::at(now),
@@ -103,7 +105,7 @@ pub struct ScheduleInput {
     /// The current wall-clock time.
     pub now: Utc,
     /// The scheduled and final backups in the store.
-    pub taken: Observed<ScheduledBackups>,
+    pub existing_backups: Observed<ScheduledBackups>,
     /// Why backups are on hold, if they are.
     pub hold: Option<HoldReason>,
 }
@@ -114,7 +116,7 @@ pub struct ScheduledBackups {
     /// The newest backup without a tombstone. Deleting a backup with a wrong date therefore unblocks the schedule.
     pub newest: Option<BackupId>,
     /// The backups with a tombstone. Their IDs cannot be reused.
-    pub given_up: BTreeSet<BackupId>,
+    pub abandoned: BTreeSet<BackupId>,
 }
 
 /// Why backups are on hold. Scheduled backups that are skipped for one of these reasons do not count as missed.
@@ -158,10 +160,10 @@ pub enum DueBackup {
 pub enum NotDueReason {
     /// The backup for the current interval has already been planned or finished.
     #[display("the backup for this interval has already been started")]
-    Taken,
+    AlreadyStarted,
     /// The backup for the current interval was aborted or deleted.
     #[display("the backup for this interval was aborted or deleted")]
-    GivenUp,
+    Abandoned,
     /// The current interval has no backup, and it is too late to start one.
     #[display("the backup scheduled for {scheduled_time} was not started in time")]
     TooLate {
@@ -170,13 +172,13 @@ pub enum NotDueReason {
     },
     /// The newest backup is dated after the current interval, so a clock is or was wrong.
     #[display("the newest backup, {newest}, is dated after the current interval")]
-    Backwards {
+    NewestIsInFuture {
         /// The ID of the backup that is dated in the future.
         newest: BackupId,
     },
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
-    Unread(String),
+    Unreadable(String),
     /// Backups are on hold.
     #[display("{_0}")]
     Hold(HoldReason),
@@ -203,7 +205,7 @@ pub enum ClockError {
 
 impl ScheduleInput {
     fn newest(&self) -> Option<BackupId> {
-        self.taken.known()?.newest
+        self.existing_backups.known()?.newest
     }
 }
 
@@ -252,20 +254,20 @@ impl BackupSchedule {
         if let Some(hold) = input.hold {
             return not_yet(NotDueReason::Hold(hold));
         }
-        let taken = match &input.taken {
+        let taken = match &input.existing_backups {
             Observed::Known(taken) => taken,
-            Observed::Unknown(why) => return not_yet(NotDueReason::Unread(why.clone())),
+            Observed::Unknown(why) => return not_yet(NotDueReason::Unreadable(why.clone())),
         };
         if let Some(newest) = newest {
             if newest.time() >= scheduled_time.plus(self.interval.length()) {
-                return not_yet(NotDueReason::Backwards { newest });
+                return not_yet(NotDueReason::NewestIsInFuture { newest });
             }
             if newest.time() >= scheduled_time {
-                return not_yet(NotDueReason::Taken);
+                return not_yet(NotDueReason::AlreadyStarted);
             }
         }
-        if taken.given_up.contains(&BackupId::at(scheduled_time)) {
-            return not_yet(NotDueReason::GivenUp);
+        if taken.abandoned.contains(&BackupId::at(scheduled_time)) {
+            return not_yet(NotDueReason::Abandoned);
         }
         if self.is_too_late(scheduled_time, input.now) {
             return not_yet(NotDueReason::TooLate { scheduled_time });
@@ -276,7 +278,7 @@ impl BackupSchedule {
     /// Counts the missed scheduled backups. Counts nothing while the store is unreadable, because another controller
     /// may have taken those backups.
     fn count_missed(&mut self, input: &ScheduleInput) -> u64 {
-        let Observed::Known(known) = &input.taken else {
+        let Observed::Known(known) = &input.existing_backups else {
             return 0;
         };
         let scheduled_time = self.interval.scheduled_time(input.now);

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::catalog::KnownBackup;
+use super::catalog::CatalogedBackup;
 use super::restore::choose::unexplained_losses;
 use super::schedule::{ClockError, DueBackup, HoldReason, Interval};
 use crate::records::backup::ids::BackupId;
@@ -80,7 +80,7 @@ pub fn due_repetition(
     interval: Interval,
     (failed, age): (BackupId, Duration),
     newest: Option<BackupId>,
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     now: Utc,
 ) -> Option<BackupId> {
     // Wait briefly, because other tasks may be about to stop too.
@@ -91,8 +91,9 @@ pub fn due_repetition(
 }
 
 /// The newest backup in which every collection is complete.
-pub fn newest_complete(backups: &[KnownBackup]) -> Option<BackupId> {
-    let is_complete = |backup: &&KnownBackup| backup.contents().is_some_and(|it| it.is_complete());
+pub fn newest_complete(backups: &[CatalogedBackup]) -> Option<BackupId> {
+    let is_complete =
+        |backup: &&CatalogedBackup| backup.contents().is_some_and(|it| it.is_complete());
     backups.iter().filter(is_complete).map(|it| it.id).max()
 }
 
@@ -111,7 +112,7 @@ pub struct BackupProblems<'a> {
 
 impl BackupProblems<'_> {
     /// The alarm message of every problem, so that none hides another.
-    pub fn messages(self, interval: Interval, backups: &[KnownBackup]) -> Vec<String> {
+    pub fn messages(self, interval: Interval, backups: &[CatalogedBackup]) -> Vec<String> {
         let unreadable = self.unreadable.filter(|(age, _)| *age > interval.length());
         let all = [
             self.clock.map(|error| error.to_string()),
@@ -128,7 +129,7 @@ impl BackupProblems<'_> {
 }
 
 /// The alarm text for collections that disappeared from the backups without a recorded deletion.
-fn vanished_collections(backups: &[KnownBackup]) -> Option<String> {
+fn vanished_collections(backups: &[CatalogedBackup]) -> Option<String> {
     let names = unexplained_losses(backups);
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     (!names.is_empty()).then(|| {

@@ -15,12 +15,12 @@ pub fn advice(replicas: usize) -> &'static str {
 }
 
 /// Explains why more tasks would not add capacity, and what would. `None` if they would, or if that is unknown.
-pub fn limit(view: &ClusterView) -> Option<String> {
-    let tasks = view.wanted_tasks?;
+pub fn why_more_tasks_cannot_help(view: &ClusterView) -> Option<String> {
+    let tasks = view.desired_tasks?;
     let (mut replicas, mut lowest_factor) = (0, None::<usize>);
     for collection in view.collections.known()?.values() {
         let collection = collection.known()?;
-        let factor = usize::try_from(collection.factor).ok()?.max(1);
+        let factor = usize::try_from(collection.replication_factor).ok()?.max(1);
         lowest_factor = Some(lowest_factor.map_or(factor, |lowest| lowest.min(factor)));
         for shard in collection.shards.values() {
             // Missing replicas count, because they will be rebuilt. So do those above the replication factor.

@@ -85,9 +85,9 @@ pub enum Alarm {
     /// Qdrant responds but is not serving, while other nodes are.
     Unhealthy(Fault),
     /// This task failed to form the generation that it claimed.
-    FoundingFails(String),
+    BootstrapFails(String),
     /// This task has not been a working member for three loss timeouts, and no other alarm explains why.
-    Adrift {
+    NotAMember {
         /// How long the task has not been a working member.
         lasted: Duration,
         /// What the task is waiting for.
@@ -115,8 +115,8 @@ impl Alarm {
             Self::QuarantinedDataBlocks => AlarmName::QuarantineBlocks,
             Self::CannotRun(_) => AlarmName::DataCannotRun,
             Self::Unhealthy(_) => AlarmName::NodeSilent,
-            Self::FoundingFails(_) => AlarmName::FoundingFails,
-            Self::Adrift { .. } => AlarmName::NotAMember,
+            Self::BootstrapFails(_) => AlarmName::FoundingFails,
+            Self::NotAMember { .. } => AlarmName::NotAMember,
         }
     }
 }
@@ -144,7 +144,7 @@ impl fmt::Display for Alarm {
                     ClaimMode::Restore => {
                         " and backups exist: restoring the latest backups into a new cluster; writes made after them are lost"
                     }
-                    ClaimMode::Found | ClaimMode::QuorumRecovery => {
+                    ClaimMode::Bootstrap | ClaimMode::QuorumRecovery => {
                         " and no backup exists: starting an empty cluster"
                     }
                 })
@@ -228,11 +228,11 @@ impl fmt::Display for Alarm {
                 "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the entrypoint \
                  has repaired Qdrant"
             ),
-            Self::FoundingFails(what) => write!(
+            Self::BootstrapFails(what) => write!(
                 f,
                 "this task failed to bootstrap a new cluster ({what}) and abandoned its claim so that other tasks can try; check Qdrant's log, DNS and the store"
             ),
-            Self::Adrift { lasted, reason } => write!(
+            Self::NotAMember { lasted, reason } => write!(
                 f,
                 "this task has not been a member of a working cluster for {:.0} s: {reason}",
                 lasted.as_secs_f64()

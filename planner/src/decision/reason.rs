@@ -6,16 +6,16 @@ use core::time::Duration;
 
 use crate::decision::Fault;
 use crate::ids::{GenerationId, TaskId};
-use crate::records::Grant;
+use crate::records::Admission;
 use crate::records::backup::ids::BackupId;
 
 /// Why an iteration of the reconcile loop acted or waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// No cluster has ever existed, and nothing prevents this task from bootstrapping one.
-    MayFound,
+    MayBootstrap,
     /// All members of the last generation are dead and no backup exists.
-    MayFoundAgain(GenerationId),
+    MayBootstrapAgain(GenerationId),
     /// Backups exist, and the last generation is either dead or has no record in the store.
     MayRestore(Option<GenerationId>),
     /// The last generation shut down cleanly with this final backup.
@@ -33,17 +33,17 @@ pub enum Reason {
     /// The store is readable, but its contents do not yet allow a decision.
     StoreUnclear(String),
     /// This task's claim failed, so it backs off to let another task try.
-    OthersFirst(String),
+    OthersHavePriority(String),
     /// Another task holds a claim and is renewing its lease.
-    FounderAtWork(TaskId, u64),
+    BootstrapInProgress(TaskId, u64),
     /// The claimant has not renewed its lease within the claim timeout.
-    FounderSilent(TaskId, u64),
+    BootstrapperUnreachable(TaskId, u64),
     /// The store records a cluster, but none of its members is reachable.
-    NobodyAnswers {
+    NoMemberReachable {
         /// The formed generation.
         generation: GenerationId,
         /// How long all its members have been unreachable.
-        silent: Duration,
+        unreachable: Duration,
         /// The event that restarted the timer, or another reason why the decision is delayed.
         hindrance: Option<String>,
     },
@@ -54,13 +54,13 @@ pub enum Reason {
     /// Qdrant responds but is not serving.
     Unhealthy(Fault),
     /// The local Qdrant has exited, and the restart backoff has not elapsed.
-    Resting(String),
+    BackingOff(String),
     /// This task joins through the confirmed member at this address.
     JoinThrough(IpAddr),
     /// Members are reachable, but none of them is the leader.
-    NobodyLeads,
+    NoLeader,
     /// The controller admits new tasks one at a time, and has not admitted this one yet.
-    NotAdmitted(Option<Grant>),
+    NotAdmitted(Option<Admission>),
     /// The controller's permission record could not be read, so this task cannot tell whether it may join.
     OrdersUnknown,
     /// Qdrant has joined Raft but is not a voter yet.
@@ -80,7 +80,7 @@ pub enum Reason {
     /// This task's claim was marked as abandoned.
     ClaimAbandoned,
     /// Another task's claim must be abandoned, because this task's generation is still running.
-    WeLive(TaskId, u64),
+    OwnGenerationRunning(TaskId, u64),
     /// Another task claimed the same generation number first.
     ClaimLost,
     /// This task's claim is not in the store.
@@ -96,7 +96,7 @@ pub enum Reason {
     /// Qdrant's consensus thread has stopped, and the cause is not known yet.
     ConsensusStopped,
     /// Raft cannot commit, and this disk holds no collections.
-    Stuck,
+    NoQuorumAndNoData,
     /// Quorum is lost, and this task is the most up-to-date survivor.
     MayClaimRecovery,
     /// Another survivor has claimed the next generation. Qdrant is stopped so that its replicas accept no writes that
@@ -107,9 +107,9 @@ pub enum Reason {
     /// Another survivor of the quorum loss must rejoin before this task does.
     SurvivorsFirst(TaskId),
     /// The generation to rejoin is formed, but none of its members is reachable.
-    NobodyOfNextGeneration(GenerationId),
+    NextGenerationUnreachable(GenerationId),
     /// Qdrant cannot run with the data on this disk. The controller lets only one task at a time quarantine its data.
-    QuarantineNotPermitted(String, Option<Grant>),
+    QuarantineNotPermitted(String, Option<Admission>),
     /// The controller permits this task to quarantine its data.
     QuarantinePermitted,
     /// The decision's alarm contains the explanation.
@@ -119,10 +119,10 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MayFound => {
+            Self::MayBootstrap => {
                 f.write_str("bootstrapping: no cluster has existed yet, and all discovered tasks are empty")
             }
-            Self::MayFoundAgain(lost) => {
+            Self::MayBootstrapAgain(lost) => {
                 write!(
                     f,
                     "every member of generation {lost} is dead and no backup exists"
@@ -154,30 +154,30 @@ impl fmt::Display for Reason {
             }
             Self::StoreUnknown(why) => write!(f, "the store cannot be read: {why}"),
             Self::StoreUnclear(why) => write!(f, "cannot determine the state of the store: {why}"),
-            Self::OthersFirst(why) => {
+            Self::OthersHavePriority(why) => {
                 write!(
                     f,
                     "this task's claim failed ({why}); letting other tasks try first"
                 )
             }
-            Self::FounderAtWork(task, number) => {
+            Self::BootstrapInProgress(task, number) => {
                 write!(f, "task {task} is bringing up generation {number}")
             }
-            Self::FounderSilent(task, number) => {
+            Self::BootstrapperUnreachable(task, number) => {
                 write!(
                     f,
                     "task {task} has stopped renewing its claim to generation {number}"
                 )
             }
-            Self::NobodyAnswers {
+            Self::NoMemberReachable {
                 generation,
-                silent,
+                unreachable,
                 hindrance,
             } => {
                 write!(
                     f,
                     "no member of the current generation {generation} is reachable (no activity for {:.0} s",
-                    silent.as_secs_f64()
+                    unreachable.as_secs_f64()
                 )?;
                 match hindrance {
                     Some(what) => write!(f, "; {what})"),
@@ -187,16 +187,16 @@ impl fmt::Display for Reason {
             Self::QdrantStarting => f.write_str("Qdrant is starting"),
             Self::Unhealthy(fault) => write!(f, "Qdrant is not serving: {fault}"),
             Self::QdrantStopped => f.write_str("Qdrant is not running"),
-            Self::Resting(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
+            Self::BackingOff(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
             Self::JoinThrough(address) => write!(f, "joining through the member at {address}"),
             Self::NotAdmitted(grant) => {
                 f.write_str("this task is waiting for the controller's permission to join")?;
-                others(f, grant.as_ref())
+                with_admitted_task(f, grant.as_ref())
             }
             Self::OrdersUnknown => {
                 f.write_str("cannot determine whether the controller permits this task to join")
             }
-            Self::NobodyLeads => f.write_str("members are reachable, but there is no leader yet"),
+            Self::NoLeader => f.write_str("members are reachable, but there is no leader yet"),
             Self::Learner => f.write_str("Qdrant has joined but is not a voter yet"),
             Self::InCluster => f.write_str("in the cluster"),
             Self::Publish => f.write_str("publishing the current generation in the cluster metadata"),
@@ -207,7 +207,7 @@ impl fmt::Display for Reason {
             Self::FormedReadBack => f.write_str("the generation is formed"),
             Self::RecordsMissing => f.write_str("the store has lost the records of this generation"),
             Self::ClaimAbandoned => f.write_str("this task's claim was abandoned"),
-            Self::WeLive(task, number) => {
+            Self::OwnGenerationRunning(task, number) => {
                 write!(
                     f,
                     "task {task} has claimed generation {number} while the current generation is still running"
@@ -227,7 +227,7 @@ impl fmt::Display for Reason {
             Self::ConsensusStopped => {
                 f.write_str("Qdrant's consensus thread has stopped; check Qdrant's log for the cause")
             }
-            Self::Stuck => {
+            Self::NoQuorumAndNoData => {
                 f.write_str("Raft cannot commit, and this task holds no collections")
             }
             Self::MayClaimRecovery => f.write_str(
@@ -245,7 +245,7 @@ impl fmt::Display for Reason {
             Self::SurvivorsFirst(task) => {
                 write!(f, "waiting for surviving task {task} to rejoin first")
             }
-            Self::NobodyOfNextGeneration(generation) => write!(
+            Self::NextGenerationUnreachable(generation) => write!(
                 f,
                 "waiting to rejoin generation {generation}, but none of its members is reachable"
             ),
@@ -254,7 +254,7 @@ impl fmt::Display for Reason {
                     f,
                     "Qdrant cannot run with the data on this disk ({why}); waiting for the controller's permission to quarantine it"
                 )?;
-                others(f, grant.as_ref())
+                with_admitted_task(f, grant.as_ref())
             }
             Self::QuarantinePermitted => f.write_str("the controller permits this task to quarantine its data"),
             Self::SeeAlarm => f.write_str("see the alarm"),
@@ -263,7 +263,10 @@ impl fmt::Display for Reason {
 }
 
 /// Appends the task that currently holds the controller's permission, if any, to the message.
-pub(super) fn others(f: &mut fmt::Formatter<'_>, grant: Option<&Grant>) -> fmt::Result {
+pub(super) fn with_admitted_task(
+    f: &mut fmt::Formatter<'_>,
+    grant: Option<&Admission>,
+) -> fmt::Result {
     match grant {
         Some(grant) => write!(f, "; currently task {} may {}", grant.task.0, grant.kind),
         None => Ok(()),

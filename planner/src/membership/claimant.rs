@@ -2,10 +2,10 @@
 //! claim (R4).
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
-use crate::membership::may_found::{self, ClaimRefusal};
-use crate::membership::memory::{FailedClaim, TaskMemory, count};
+use crate::membership::may_bootstrap::{self, ClaimRefusal};
+use crate::membership::memory::{FailedClaim, MembershipState, count};
 use crate::membership::newcomer;
-use crate::observation::{Child, Observation};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{ClaimOutcome, DataLabel, NodeState};
 use crate::settings::Settings;
@@ -13,13 +13,13 @@ use crate::settings::Settings;
 /// Decides the next action of a task that holds a claim to bootstrap a new cluster (stage `Founding`).
 pub(crate) fn decide(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    let mut decision = rules(settings, memory, seen, label);
+    let mut decision = rules(settings, memory, observation, label);
     // Any collections on this disk were created by a client, so they count as data whatever the claim's outcome.
-    decision.state = match seen.disk.collections && decision.phase == Phase::Fenced {
+    decision.state = match observation.disk.collections && decision.phase == Phase::Fenced {
         true => NodeState::HoldsData,
         false => NodeState::Claiming,
     };
@@ -28,16 +28,16 @@ pub(crate) fn decide(
 
 fn rules(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    let store = match &seen.store {
+    let store = match &observation.store {
         Observed::Known(store) => store,
         // The generation cannot be formed without the store. Waiting is safe, because no clients are served until it is
         // formed.
         Observed::Unknown(why) => {
-            return Decision::wait(Phase::Founding, Reason::StoreUnknown(why.clone()));
+            return Decision::wait(Phase::Bootstrapping, Reason::StoreUnknown(why.clone()));
         }
     };
     let number = label.generation.number;
@@ -45,7 +45,7 @@ fn rules(
     match ours {
         Some(other) if other.claim.token != label.generation.token => {
             return discard_claim(
-                seen,
+                observation,
                 DiscardReason::ClaimLost {
                     generation: label.generation.clone(),
                 },
@@ -54,13 +54,13 @@ fn rules(
         }
         Some(ours) => match &ours.outcome {
             Some(ClaimOutcome::Formed(formed)) if formed.generation == label.generation => {
-                let action = Action::Settle(formed.clone());
-                return Decision::act(Phase::Founding, action, Reason::FormedReadBack);
+                let action = Action::RecordMembership(formed.clone());
+                return Decision::act(Phase::Bootstrapping, action, Reason::FormedReadBack);
             }
             // Any other outcome ends the claim, including a delayed write that was sent before the store was wiped.
             Some(_) => {
                 return discard_claim(
-                    seen,
+                    observation,
                     DiscardReason::ClaimAbandoned {
                         generation: label.generation.clone(),
                     },
@@ -76,20 +76,29 @@ fn rules(
         true => Err(ClaimRefusal::Never(
             "a higher generation has been claimed".to_owned(),
         )),
-        false => may_found::still_wanted(settings, store, label.mode()).and_then(|()| {
-            may_found::may_found(settings, memory, seen, store, label.previous.as_ref())
-        }),
+        false => {
+            may_bootstrap::is_claim_still_justified(settings, store, label.mode()).and_then(|()| {
+                may_bootstrap::may_bootstrap(
+                    settings,
+                    memory,
+                    observation,
+                    store,
+                    label.previous.as_ref(),
+                )
+            })
+        }
     };
-    if let Some(why) = held_too_long(settings, memory, seen, allowed.is_ok())
+    if let Some(why) = held_too_long(settings, memory, observation, allowed.is_ok())
         && ours.is_some()
     {
-        memory.gave_up = Some(FailedClaim::new(why.clone()));
+        memory.last_failed_claim = Some(FailedClaim::new(why.clone()));
         let action = Action::Abandon {
             number,
             why: why.clone(),
         };
         let reason = Reason::ClaimOvertaken(why.clone());
-        return Decision::act(Phase::Founding, action, reason).alarm(Alarm::FoundingFails(why));
+        return Decision::act(Phase::Bootstrapping, action, reason)
+            .alarm(Alarm::BootstrapFails(why));
     }
     match allowed {
         Ok(allowed) => {
@@ -98,12 +107,12 @@ fn rules(
                 .identity
                 .as_ref()
                 .is_some_and(|identity| identity.store_id == label.store_id);
-            let mut decision = advance_claim(seen, ours.is_some() && named);
+            let mut decision = advance_claim(observation, ours.is_some() && named);
             decision.alarms.extend(allowed.alarm);
             decision
         }
         Err(ClaimRefusal::Never(why)) if ours.is_some() => Decision::act(
-            Phase::Founding,
+            Phase::Bootstrapping,
             Action::Abandon {
                 number,
                 why: why.clone(),
@@ -113,42 +122,54 @@ fn rules(
         // The claim is no longer allowed, but its write may still reach the store late. Repeat the write, so that the
         // claim can then be abandoned. A claim that is never formed is harmless (R1).
         Err(ClaimRefusal::Never(why)) => Decision::act(
-            Phase::Founding,
+            Phase::Bootstrapping,
             Action::RepeatClaim,
             Reason::ClaimOvertaken(why),
         ),
         Err(ClaimRefusal::NotYet(reason, alarm)) => {
-            let mut decision = match (ours.is_some(), &seen.child) {
+            let mut decision = match (ours.is_some(), &observation.qdrant_process) {
                 // Start Qdrant even though the claim's preconditions are not confirmed yet: this is harmless and saves
                 // time.
-                (true, Child::Stopped) => {
-                    Decision::act(Phase::Founding, Action::StartFounder, reason)
+                (true, QdrantProcess::Stopped) => {
+                    Decision::act(Phase::Bootstrapping, Action::StartBootstrap, reason)
                 }
-                _ => Decision::wait(Phase::Founding, reason),
+                _ => Decision::wait(Phase::Bootstrapping, reason),
             };
             decision.renew_lease = ours.is_some();
             decision.alarms.extend(alarm.map(|alarm| *alarm));
             decision
                 .alarms
-                .extend(newcomer::unreadable_for_long(settings, memory, seen));
+                .extend(newcomer::unreadable_for_long(settings, memory, observation));
             decision
         }
     }
 }
 
-fn advance_claim(seen: &Observation, claim_seen: bool) -> Decision {
-    let mut decision = match (&seen.child, claim_seen) {
-        (_, false) => Decision::act(Phase::Founding, Action::RepeatClaim, Reason::ClaimUnseen),
-        (Child::Stopped, true) => {
-            Decision::act(Phase::Founding, Action::StartFounder, Reason::QdrantStopped)
+fn advance_claim(observation: &Observation, claim_seen: bool) -> Decision {
+    let mut decision = match (&observation.qdrant_process, claim_seen) {
+        (_, false) => Decision::act(
+            Phase::Bootstrapping,
+            Action::RepeatClaim,
+            Reason::ClaimUnseen,
+        ),
+        (QdrantProcess::Stopped, true) => Decision::act(
+            Phase::Bootstrapping,
+            Action::StartBootstrap,
+            Reason::QdrantStopped,
+        ),
+        (QdrantProcess::Backoff(why), true) => {
+            Decision::wait(Phase::Bootstrapping, Reason::BackingOff(why.clone()))
         }
-        (Child::Backoff(why), true) => {
-            Decision::wait(Phase::Founding, Reason::Resting(why.clone()))
+        (QdrantProcess::Running(Observed::Known(qdrant)), true) if qdrant.is_leader => {
+            Decision::act(
+                Phase::Bootstrapping,
+                Action::FormGeneration,
+                Reason::LeadsItself,
+            )
         }
-        (Child::Running(Observed::Known(qdrant)), true) if qdrant.leads => {
-            Decision::act(Phase::Founding, Action::Form, Reason::LeadsItself)
+        (QdrantProcess::Running(_), true) => {
+            Decision::wait(Phase::Bootstrapping, Reason::QdrantStarting)
         }
-        (Child::Running(_), true) => Decision::wait(Phase::Founding, Reason::QdrantStarting),
     };
     decision.renew_lease = claim_seen;
     decision
@@ -158,11 +179,11 @@ fn advance_claim(seen: &Observation, claim_seen: bool) -> Decision {
 /// reason once it has expired.
 fn held_too_long(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     allowed: bool,
 ) -> Option<String> {
-    let leads = matches!(&seen.child, Child::Running(Observed::Known(qdrant)) if qdrant.leads);
+    let leads = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_leader);
     if allowed && leads {
         return None;
     }
@@ -174,19 +195,23 @@ fn held_too_long(
             "the conditions for forming the generation were not met",
         ),
     };
-    memory.holding = count(memory.holding, memory.step, settings.loss_timeout * 2);
-    (memory.holding >= limit).then(|| format!("{what} for {} s", limit.as_secs_f64()))
+    memory.claim_held_for = count(
+        memory.claim_held_for,
+        memory.timer_step,
+        settings.loss_timeout * 2,
+    );
+    (memory.claim_held_for >= limit).then(|| format!("{what} for {} s", limit.as_secs_f64()))
 }
 
 /// Kills Qdrant, then wipes the disk, which is safe because an unformed generation never served clients. If a client
 /// created a collection anyway by connecting directly, the data is kept for the operator.
-fn discard_claim(seen: &Observation, why: DiscardReason, reason: Reason) -> Decision {
-    match seen.child {
-        Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, reason),
-        _ if seen.disk.collections => {
+fn discard_claim(observation: &Observation, why: DiscardReason, reason: Reason) -> Decision {
+    match observation.qdrant_process {
+        QdrantProcess::Running(_) => Decision::act(Phase::Fenced, Action::KillQdrant, reason),
+        _ if observation.disk.collections => {
             Decision::wait(Phase::Fenced, reason).alarm(Alarm::ClaimFailedWithData)
         }
-        Child::Stopped | Child::Backoff(_) => {
+        QdrantProcess::Stopped | QdrantProcess::Backoff(_) => {
             Decision::act(Phase::Fenced, Action::Discard(why), reason)
         }
     }

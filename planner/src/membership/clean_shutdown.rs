@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::membership::evidence::our_store;
 use crate::membership::fence::fence;
-use crate::membership::memory::TaskMemory;
+use crate::membership::memory::MembershipState;
 use crate::membership::quorum_recovery::may_claim::abandon_expired;
-use crate::membership::{duties, may_found};
-use crate::observation::{Child, Observation};
+use crate::membership::{duties, may_bootstrap};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
@@ -22,22 +22,22 @@ use crate::settings::Settings;
 /// next generation if this task is the first to claim it.
 pub(crate) fn restart_after_clean_shutdown(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let backup = label.ended?;
+    let backup = label.final_backup?;
     let reason = Reason::CleanShutdown(backup);
-    let mut decision = if matches!(seen.child, Child::Running(_)) {
-        Decision::act(Phase::Waiting, Action::Kill, reason)
+    let mut decision = if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
+        Decision::act(Phase::Waiting, Action::KillQdrant, reason)
     } else {
-        claims(settings, memory, seen, label)
+        claims(settings, memory, observation, label)
             .unwrap_or_else(|why| Decision::wait(Phase::Waiting, why.unwrap_or(reason)))
     };
     // Report `HoldsData` while waiting, so that no other task treats this one as empty and starts a restore.
     decision
         .alarms
-        .extend(duties::store_alarm(settings, seen, label));
+        .extend(duties::store_alarm(settings, observation, label));
     Some(decision.state(NodeState::HoldsData))
 }
 
@@ -45,48 +45,48 @@ pub(crate) fn restart_after_clean_shutdown(
 /// than the clean shutdown.
 fn claims(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Result<Decision, Option<Reason>> {
-    if let Observed::Unknown(why) = &seen.store {
+    if let Observed::Unknown(why) = &observation.store {
         return Err(Some(Reason::StoreUnknown(why.clone())));
     }
-    let store = our_store(settings, seen, label).ok_or(None)?;
-    if may_found::foreign_store(settings, store).is_some() {
+    let store = our_store(settings, observation, label).ok_or(None)?;
+    if may_bootstrap::foreign_store(settings, store).is_some() {
         return Err(None);
     }
     if !duties::is_recorded(store, label) {
         // The store was wiped in the meantime. Recreate the old generation first, because a claim needs a predecessor.
         let formed = label.formed(&settings.service, false);
-        let formed = formed.filter(|_| !duties::place_taken(store, label));
-        let action = Action::Recreate(formed.ok_or(None)?);
+        let formed = formed.filter(|_| !duties::is_generation_number_taken(store, label));
+        let action = Action::RecreateRecords(formed.ok_or(None)?);
         return Ok(Decision::act(
             Phase::Waiting,
             action,
             Reason::RecordsMissing,
         ));
     }
-    if let Some((number, open)) = store.undecided() {
+    if let Some((number, open)) = store.open_claim() {
         let task = open.claim.task.clone();
-        return abandon_expired(settings, memory, seen, label)
-            .ok_or(Some(Reason::FounderAtWork(task, number)));
+        return abandon_expired(settings, memory, observation, label)
+            .ok_or(Some(Reason::BootstrapInProgress(task, number)));
     }
-    let Some(us) = seen.disk.peer_id else {
+    let Some(us) = observation.disk.peer_id else {
         let what =
             "this disk belongs to a generation that was shut down, but has no peer id".to_owned();
-        return Ok(fence(seen, Alarm::BrokenChain(what)));
+        return Ok(fence(observation, Alarm::BrokenChain(what)));
     };
     let action = Action::ClaimRecovery {
         number: store.next_number(),
         previous: label.generation.clone(),
         survivors: BTreeMap::from([(us, settings.task.clone())]),
         missing: BTreeSet::new(),
-        commit: seen.disk.commit.unwrap_or_default(),
+        commit: observation.disk.commit_index.unwrap_or_default(),
         behind: BTreeSet::new(),
     };
     let reason = label
-        .ended
+        .final_backup
         .map_or(Reason::MayClaimRecovery, Reason::CleanShutdown);
     Ok(Decision::act(Phase::RecoveringQuorum, action, reason))
 }

@@ -4,7 +4,7 @@
 use crate::decision::{Action, Alarm, Decision, Reason};
 use crate::ids::GenerationId;
 use crate::membership::evidence::our_store;
-use crate::membership::{may_found, readiness};
+use crate::membership::{may_bootstrap, readiness};
 use crate::observation::{Observation, Probe, Qdrant};
 use crate::observed::Observed;
 use crate::records::{ClaimMode, ClusterIdentity, DataLabel, NodeState};
@@ -14,12 +14,12 @@ use crate::settings::Settings;
 pub(crate) fn fulfil_duties(
     settings: &Settings,
     early: bool,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     qdrant: &Qdrant,
     decision: &mut Decision,
 ) {
-    let members = 1 + live_members(settings, seen, &label.generation);
+    let members = 1 + live_members(settings, observation, &label.generation);
     let complete = members >= settings.ready_peers;
     if let Some(action) = publish(settings, label, qdrant, complete) {
         decision.action = action;
@@ -27,11 +27,13 @@ pub(crate) fn fulfil_duties(
     } else if label.restore && readiness::restore_is_finished(qdrant) {
         decision.action = Action::FinishRestore;
         decision.reason = Reason::RestoreFinished;
-    } else if let Some((action, reason)) = repair_store(settings, seen, label, qdrant) {
+    } else if let Some((action, reason)) = repair_store(settings, observation, label, qdrant) {
         decision.action = action;
         decision.reason = reason;
     }
-    decision.alarms.extend(store_alarm(settings, seen, label));
+    decision
+        .alarms
+        .extend(store_alarm(settings, observation, label));
     decision.ready = readiness::is_ready(settings, early, label, qdrant, members);
 }
 
@@ -47,9 +49,9 @@ fn publish(
         return None;
     };
     let recovered = !label.survivors.is_empty();
-    let wanted = match cluster_identity {
+    let desired = match cluster_identity {
         Some(cluster_identity) if is_before_quorum_recovery(label, cluster_identity) => true,
-        Some(cluster_identity) if !cluster_identity.complete && complete => true,
+        Some(cluster_identity) if !cluster_identity.reached_initial_size && complete => true,
         // Clearing the `restore` flag is not urgent. Skip the write if there is no quorum, so that it cannot delay
         // quorum recovery.
         Some(cluster_identity) => {
@@ -61,20 +63,20 @@ fn publish(
     // at a time.
     let was_complete = cluster_identity
         .as_ref()
-        .is_some_and(|cluster_identity| cluster_identity.complete);
+        .is_some_and(|cluster_identity| cluster_identity.reached_initial_size);
     let complete = complete || recovered || was_complete;
-    (wanted && qdrant.leads)
+    (desired && qdrant.is_leader)
         .then(|| {
             label
                 .formed(&settings.service, complete)
-                .map(Action::Publish)
+                .map(Action::PublishIdentity)
         })
         .flatten()
 }
 
 /// Whether Raft appears able to commit entries: there is a leader, and the last probe write did not fail.
 fn consensus_works(qdrant: &Qdrant) -> bool {
-    qdrant.has_leader && qdrant.commits != Some(false)
+    qdrant.has_leader && qdrant.can_commit != Some(false)
 }
 
 /// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
@@ -89,32 +91,32 @@ pub(crate) fn is_before_quorum_recovery(
 /// Recreates this member's generation records if the store has lost them, and abandons competing claims (R2).
 fn repair_store(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     qdrant: &Qdrant,
 ) -> Option<(Action, Reason)> {
-    let store = our_store(settings, seen, label)?;
-    if may_found::foreign_store(settings, store).is_some() {
+    let store = our_store(settings, observation, label)?;
+    if may_bootstrap::foreign_store(settings, store).is_some() {
         return None;
     }
     if !consensus_works(qdrant) {
         // Without a quorum, this member cannot confirm that its generation is still alive.
         return None;
     }
-    if let Some((number, undecided)) = store.undecided()
+    if let Some((number, undecided)) = store.open_claim()
         && undecided.claim.token != label.generation.token
         // An isolated leader still considers itself the leader, so only a committed write overrules a recovery claim.
-        && (undecided.claim.mode != ClaimMode::QuorumRecovery || qdrant.commits == Some(true))
+        && (undecided.claim.mode != ClaimMode::QuorumRecovery || qdrant.can_commit == Some(true))
     {
         let why = format!("generation {} is still running", label.generation);
-        let reason = Reason::WeLive(undecided.claim.task.clone(), number);
+        let reason = Reason::OwnGenerationRunning(undecided.claim.task.clone(), number);
         return Some((Action::Abandon { number, why }, reason));
     }
-    if is_recorded(store, label) || place_taken(store, label) {
+    if is_recorded(store, label) || is_generation_number_taken(store, label) {
         return None;
     }
     let formed = label.formed(&settings.service, false)?;
-    Some((Action::Recreate(formed), Reason::RecordsMissing))
+    Some((Action::RecreateRecords(formed), Reason::RecordsMissing))
 }
 
 /// Whether the store records this disk's generation as the highest formed one.
@@ -126,7 +128,10 @@ pub(crate) fn is_recorded(store: &crate::observation::Store, label: &DataLabel) 
 
 /// Whether another claim or any outcome is stored under this generation's number. The generation's own claim without an
 /// outcome does not count: it means that its records are only partly recreated.
-pub(crate) fn place_taken(store: &crate::observation::Store, label: &DataLabel) -> bool {
+pub(crate) fn is_generation_number_taken(
+    store: &crate::observation::Store,
+    label: &DataLabel,
+) -> bool {
     store
         .generations
         .get(&label.generation.number)
@@ -138,10 +143,10 @@ pub(crate) fn place_taken(store: &crate::observation::Store, label: &DataLabel) 
 /// Raises an alarm if the store belongs to another cluster or can never hold this generation's records.
 pub(crate) fn store_alarm(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Alarm> {
-    let store = seen.store.known()?;
+    let store = observation.store.known()?;
     if let Some(identity) = &store.identity
         && identity.store_id != label.store_id
     {
@@ -150,13 +155,18 @@ pub(crate) fn store_alarm(
             identity.store_id, label.store_id
         )));
     }
-    our_store(settings, seen, label)?;
-    (!is_recorded(store, label) && place_taken(store, label))
+    our_store(settings, observation, label)?;
+    (!is_recorded(store, label) && is_generation_number_taken(store, label))
         .then(|| Alarm::Unrecorded(label.generation.clone()))
 }
 
-fn live_members(settings: &Settings, seen: &Observation, generation: &GenerationId) -> usize {
-    seen.peers
+fn live_members(
+    settings: &Settings,
+    observation: &Observation,
+    generation: &GenerationId,
+) -> usize {
+    observation
+        .peers
         .values()
         .filter(|probe| {
             matches!(probe, Probe::Task { report, .. }

@@ -11,12 +11,12 @@ use crate::ids::{GenerationId, TaskId};
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::obstacle::Obstacle;
 use crate::records::{
-    CleanShutdown, ClusterIdentity, DataLabel, GrantKind, MemberRecord, NodeReport, NodeState,
+    AdmissionKind, CleanShutdown, ClusterIdentity, DataLabel, MemberRecord, NodeReport, NodeState,
 };
 use crate::settings::Settings;
 
 /// Whether a task in this state lets another task claim the generation after `formed`, because it holds no data.
-pub(crate) fn yields(
+pub(crate) fn permits_claim(
     state: NodeState,
     quarantined: bool,
     task_generation: Option<&GenerationId>,
@@ -33,9 +33,9 @@ pub(crate) fn yields(
         }
 }
 
-/// Whether a heartbeat record shows that its task holds no data, and so does not block a claim (see [`yields`]).
-pub(crate) fn member_yields(member: &MemberRecord, formed: Option<&GenerationId>) -> bool {
-    yields(
+/// Whether a heartbeat record shows that its task holds no data, and so does not block a claim (see [`permits_claim`]).
+pub(crate) fn member_permits_claim(member: &MemberRecord, formed: Option<&GenerationId>) -> bool {
+    permits_claim(
         member.state,
         member.quarantined,
         member.generation.as_ref(),
@@ -44,7 +44,7 @@ pub(crate) fn member_yields(member: &MemberRecord, formed: Option<&GenerationId>
 }
 
 fn report_yields(report: &NodeReport, formed: Option<&GenerationId>) -> bool {
-    yields(
+    permits_claim(
         report.state,
         report.quarantined,
         report.generation.as_ref(),
@@ -55,12 +55,12 @@ fn report_yields(report: &NodeReport, formed: Option<&GenerationId>) -> bool {
 /// Returns why an address blocks a claim, or `None` if it does not.
 fn blocking_reason(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     address: IpAddr,
     listed: bool,
     formed: Option<&GenerationId>,
 ) -> Option<String> {
-    match seen.peers.get(&address) {
+    match observation.peers.get(&address) {
         // An unreachable address in DNS may be a starting task or a frozen member.
         None | Some(Probe::Unreachable) => {
             listed.then(|| format!("{address} is listed in DNS but unreachable"))
@@ -77,40 +77,46 @@ fn blocking_reason(
 }
 
 /// Finds an address whose probe was inconclusive. It must count as neither unreachable nor empty.
-pub(crate) fn unreadable_peer(seen: &Observation) -> Option<(IpAddr, &str)> {
-    seen.peers.iter().find_map(|(address, probe)| match probe {
-        Probe::Inconclusive(what) | Probe::NotProbed(what) => Some((*address, what.as_str())),
-        _ => None,
-    })
+pub(crate) fn unreadable_peer(observation: &Observation) -> Option<(IpAddr, &str)> {
+    observation
+        .peers
+        .iter()
+        .find_map(|(address, probe)| match probe {
+            Probe::Inconclusive(what) | Probe::NotProbed(what) => Some((*address, what.as_str())),
+            _ => None,
+        })
 }
 
 /// Finds a member that reports that its generation can no longer commit Raft entries.
-pub(crate) fn stuck_member(seen: &Observation) -> Option<IpAddr> {
-    seen.peers.iter().find_map(|(address, probe)| match probe {
-        Probe::Task { report, .. } if report.state == NodeState::Stuck => Some(*address),
-        _ => None,
-    })
+pub(crate) fn stuck_member(observation: &Observation) -> Option<IpAddr> {
+    observation
+        .peers
+        .iter()
+        .find_map(|(address, probe)| match probe {
+            Probe::Task { report, .. } if report.state == NodeState::Stuck => Some(*address),
+            _ => None,
+        })
 }
 
 /// Describes an address, from DNS or the store, at which a member of the cluster may still be running.
 pub(crate) fn possible_live_member(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     formed: Option<&GenerationId>,
 ) -> Option<String> {
-    let listed = match &seen.dns {
+    let listed = match &observation.dns {
         Dns::NotConfigured => None,
         Dns::Failed(why) => return Some(format!("DNS: {why}")),
-        Dns::Arrived(addresses) => Some(addresses),
+        Dns::Resolved(addresses) => Some(addresses),
     };
     listed
         .into_iter()
         .flatten()
-        .chain(seen.peers.keys())
+        .chain(observation.peers.keys())
         .filter(|address| **address != settings.address)
         .find_map(|address| {
             let listed = listed.is_some_and(|l| l.contains(address));
-            blocking_reason(settings, seen, *address, listed, formed)
+            blocking_reason(settings, observation, *address, listed, formed)
         })
 }
 
@@ -119,22 +125,22 @@ pub(crate) fn possible_live_member(
 ///
 /// An unused store has no id yet, so a task proves that it shares the store by its heartbeat in it. A task that cannot
 /// write its heartbeat therefore blocks the claim.
-pub(crate) fn all_yield(
+pub(crate) fn all_permit_claim(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     store: &Store,
     listed: &BTreeSet<IpAddr>,
     formed: Option<&GenerationId>,
 ) -> Result<(), (IpAddr, String)> {
-    for address in listed.iter().chain(seen.peers.keys()) {
+    for address in listed.iter().chain(observation.peers.keys()) {
         if *address == settings.address {
             continue;
         }
         let in_dns = listed.contains(address);
-        if let Some(why) = blocking_reason(settings, seen, *address, in_dns, formed) {
+        if let Some(why) = blocking_reason(settings, observation, *address, in_dns, formed) {
             return Err((*address, why));
         }
-        if let Some(Probe::Task { report, .. }) = seen.peers.get(address)
+        if let Some(Probe::Task { report, .. }) = observation.peers.get(address)
             && in_dns
             && !store.members.contains_key(&report.task)
         {
@@ -148,9 +154,10 @@ pub(crate) fn all_yield(
 /// The confirmed members by address: peers whose cluster metadata names a formed generation of this service.
 pub(crate) fn confirmed_members<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
 ) -> BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)> {
-    seen.peers
+    observation
+        .peers
         .iter()
         .filter_map(|(address, probe)| match probe {
             Probe::Task {
@@ -167,43 +174,46 @@ pub(crate) fn confirmed_members<'a>(
 
 /// Finds a confirmed leader of this generation that does not list this peer and reports every shard as fully
 /// replicated.
-pub(crate) fn complete_without_us(
+pub(crate) fn is_replicated_without_us(
     service: &str,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
-    let us = seen.disk.peer_id?;
-    seen.peers.iter().find_map(|(address, probe)| match probe {
-        Probe::Task {
-            report,
-            cluster_identity: Some(cluster_identity),
-            ..
-        } if report.service == service
-            && cluster_identity.service == service
-            && cluster_identity.generation == label.generation
-            && report.generation.as_ref() == Some(&label.generation)
-            && report.leads
-            && report.verified
-            && report.complete
-            && !report.peers.is_empty()
-            && !report.peers.contains(&us) =>
-        {
-            Some(*address)
-        }
-        _ => None,
-    })
+    let us = observation.disk.peer_id?;
+    observation
+        .peers
+        .iter()
+        .find_map(|(address, probe)| match probe {
+            Probe::Task {
+                report,
+                cluster_identity: Some(cluster_identity),
+                ..
+            } if report.service == service
+                && cluster_identity.service == service
+                && cluster_identity.generation == label.generation
+                && report.generation.as_ref() == Some(&label.generation)
+                && report.is_leader
+                && report.verified
+                && report.is_fully_replicated
+                && !report.peers.is_empty()
+                && !report.peers.contains(&us) =>
+            {
+                Some(*address)
+            }
+            _ => None,
+        })
 }
 
 /// Returns the cluster identity if this generation has a confirmed, verified leader that has not lost its quorum.
 pub(crate) fn generation_is_alive<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     generation: &GenerationId,
 ) -> Option<&'a ClusterIdentity> {
-    let mut all = confirmed_members(settings, seen).into_values();
+    let mut all = confirmed_members(settings, observation).into_values();
     let found = all.find(|(report, cluster_identity)| {
         report.state == NodeState::Member
-            && report.leads
+            && report.is_leader
             && report.verified
             && !report.details.quorum_lost
             && cluster_identity.generation == *generation
@@ -216,29 +226,32 @@ pub(crate) fn generation_is_alive<'a>(
 pub(crate) fn quarantine_permitted_by(
     service: &str,
     task: &TaskId,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
     let generation = &label.generation;
-    seen.peers.iter().find_map(|(address, probe)| match probe {
-        Probe::Task {
-            report,
-            cluster_identity: Some(cluster_identity),
-            orders: Some(orders),
-        } if report.service == service
-            && cluster_identity.service == service
-            && cluster_identity.generation == *generation
-            && report.generation.as_ref() == Some(generation)
-            && report.leads
-            && report.verified
-            && orders.grant.as_ref().is_some_and(|grant| {
-                grant.kind == GrantKind::Quarantine && grant.task == *task
-            }) =>
-        {
-            Some(*address)
-        }
-        _ => None,
-    })
+    observation
+        .peers
+        .iter()
+        .find_map(|(address, probe)| match probe {
+            Probe::Task {
+                report,
+                cluster_identity: Some(cluster_identity),
+                orders: Some(orders),
+            } if report.service == service
+                && cluster_identity.service == service
+                && cluster_identity.generation == *generation
+                && report.generation.as_ref() == Some(generation)
+                && report.is_leader
+                && report.verified
+                && orders.admission.as_ref().is_some_and(|grant| {
+                    grant.kind == AdmissionKind::Quarantine && grant.task == *task
+                }) =>
+            {
+                Some(*address)
+            }
+            _ => None,
+        })
 }
 
 /// Returns the highest generation among the confirmed members, or an error if they contradict each other.
@@ -275,10 +288,10 @@ pub(crate) fn highest_generation<'a>(
 /// Returns the store if it is readable and does not belong to another cluster.
 pub(crate) fn our_store<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     label: &DataLabel,
 ) -> Option<&'a Store> {
-    let store = seen.store.known()?;
+    let store = observation.store.known()?;
     let ours = store.identity.as_ref().is_none_or(|identity| {
         identity.store_id == label.store_id && identity.service == settings.service
     });
@@ -287,14 +300,14 @@ pub(crate) fn our_store<'a>(
 
 /// Whether the newer generation expects this disk's data. The peer id is sufficient: the claimant saw each listed peer
 /// as a member with data, and peer ids are never reused (docs/qdrant.md).
-pub(crate) fn is_survivor(formed: &ClusterIdentity, seen: &Observation) -> bool {
+pub(crate) fn is_survivor(formed: &ClusterIdentity, observation: &Observation) -> bool {
     let named = |peer| formed.survivors.contains(&peer);
-    seen.disk.collections && seen.disk.peer_id.is_some_and(named)
+    observation.disk.collections && observation.disk.peer_id.is_some_and(named)
 }
 
 /// The node reports of all reachable tasks.
-pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
-    seen.peers.values().filter_map(|probe| match probe {
+pub(crate) fn node_reports(observation: &Observation) -> impl Iterator<Item = &NodeReport> {
+    observation.peers.values().filter_map(|probe| match probe {
         Probe::Task { report, .. } => Some(report.as_ref()),
         _ => None,
     })
@@ -303,11 +316,11 @@ pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeRepo
 /// Returns the clean-shutdown record of `lost`, unless the current observation casts doubt on it.
 pub(crate) fn valid_clean_shutdown<'a>(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     store: &'a Store,
     lost: &GenerationId,
 ) -> Option<&'a CleanShutdown> {
-    let ended = store.ended.as_ref()?;
+    let ended = store.clean_shutdown.as_ref()?;
     // A task that shuts down cleanly deletes its heartbeat record. A remaining record may belong to a live task that
     // the last peer had removed from Raft, so the loss timeout applies.
     let heartbeats = store.members.values().any(|member| {
@@ -315,13 +328,13 @@ pub(crate) fn valid_clean_shutdown<'a>(
             .generation
             .as_ref()
             .is_some_and(|task_generation| task_generation.number < lost.number);
-        !earlier && !member_yields(member, Some(lost))
+        !earlier && !member_permits_claim(member, Some(lost))
     });
-    let holds = ended.end.generation == *lost
+    let holds = ended.record.generation == *lost
         && ended.is_newest
         && store.backups == Some(true)
         && store.own_heartbeat_seen
         && !heartbeats
-        && possible_live_member(settings, seen, Some(lost)).is_none();
-    holds.then_some(&ended.end)
+        && possible_live_member(settings, observation, Some(lost)).is_none();
+    holds.then_some(&ended.record)
 }

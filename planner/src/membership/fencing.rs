@@ -4,9 +4,9 @@ use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, QuarantineR
 use crate::ids::GenerationId;
 use crate::membership::evidence::{self, our_store};
 use crate::membership::fence::fence;
-use crate::membership::memory::TaskMemory;
+use crate::membership::memory::MembershipState;
 use crate::membership::quorum_recovery::rejoin;
-use crate::observation::{Child, Observation, Store};
+use crate::observation::{Observation, QdrantProcess, Store};
 use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
@@ -14,8 +14,8 @@ use crate::settings::Settings;
 /// Fences this task if the store or a peer reports a newer formed generation (R1, R9). Returns `None` otherwise.
 pub(crate) fn superseded(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
     let ours = &label.generation;
@@ -29,7 +29,7 @@ pub(crate) fn superseded(
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.previous == formed.generation)
     };
-    let in_store = our_store(settings, seen, label)
+    let in_store = our_store(settings, observation, label)
         .and_then(|store| store.formed().map(|formed| (store, formed)));
     if let Some((store, formed)) = in_store {
         if formed.generation.number == ours.number && formed.generation != *ours {
@@ -37,19 +37,19 @@ pub(crate) fn superseded(
                 "the store has generation {}, but this disk has {ours}",
                 formed.generation
             );
-            return Some(fence(seen, Alarm::BrokenChain(what)));
+            return Some(fence(observation, Alarm::BrokenChain(what)));
         }
         if is_own_claim(formed) || claims_upon(formed) {
             return None;
         }
         if formed.generation.number > ours.number {
             return Some(match chain(store, formed, ours) {
-                Ok(()) => yield_to(settings, memory, seen, formed),
-                Err(what) => fence(seen, Alarm::BrokenChain(what.into())),
+                Ok(()) => yield_to(settings, memory, observation, formed),
+                Err(what) => fence(observation, Alarm::BrokenChain(what.into())),
             });
         }
     }
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let higher = confirmed
         .values()
         .map(|(_, formed)| *formed)
@@ -63,14 +63,14 @@ pub(crate) fn superseded(
         // can verify the generations in between.
         return Some(match &higher.previous {
             Some(previous) if previous == ours || previous.number > ours.number => {
-                yield_to(settings, memory, seen, higher)
+                yield_to(settings, memory, observation, higher)
             }
             _ => {
                 let what = format!(
                     "a peer has generation {}, which is not a successor of {ours}",
                     higher.generation
                 );
-                fence(seen, Alarm::BrokenChain(what))
+                fence(observation, Alarm::BrokenChain(what))
             }
         });
     }
@@ -79,7 +79,7 @@ pub(crate) fn superseded(
             "a peer has generation {}, but this disk has {ours}",
             higher.generation
         );
-        return Some(fence(seen, Alarm::BrokenChain(what)));
+        return Some(fence(observation, Alarm::BrokenChain(what)));
     }
     None
 }
@@ -119,18 +119,18 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
 /// with its data. Otherwise the data is quarantined, or the disk is wiped if it holds no collections.
 fn yield_to(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if evidence::is_survivor(formed, seen) {
-        return rejoin::rejoin(settings, memory, seen, formed);
+    if evidence::is_survivor(formed, observation) {
+        return rejoin::rejoin(settings, memory, observation, formed);
     }
     let newer = &formed.generation;
     let reason = Reason::Superseded(newer.clone());
-    let action = match seen.child {
-        Child::Running(_) => Action::Kill,
-        _ if seen.disk.collections => Action::Quarantine(QuarantineReason::Superseded {
+    let action = match observation.qdrant_process {
+        QdrantProcess::Running(_) => Action::KillQdrant,
+        _ if observation.disk.collections => Action::Quarantine(QuarantineReason::Superseded {
             newer: newer.clone(),
         }),
         _ => Action::Discard(DiscardReason::Dataless),

@@ -8,11 +8,11 @@ use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, Reason};
 use crate::membership::layout::{self, Agreement};
-use crate::membership::memory::{ElapsedTime, MustNotRun, TaskMemory};
+use crate::membership::memory::{ElapsedTime, MembershipState, MustNotRun};
 use crate::membership::quorum_recovery::survivors::reports_by_address;
-use crate::observation::{Child, Observation, Qdrant};
+use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{Layout, NodeReport, NodeState, Stage, WantedService};
+use crate::records::{DesiredService, Layout, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
 
 pub use crate::decision::Fault;
@@ -99,37 +99,39 @@ impl HealthMemory {
     }
 
     /// Whether Qdrant is out of service for more than a short restart.
-    pub fn cannot_serve(&self, seen: &Observation) -> bool {
-        (self.down).is_some_and(|down| down >= self.timeout || seen.crash_loop.is_some())
+    pub fn cannot_serve(&self, observation: &Observation) -> bool {
+        (self.down).is_some_and(|down| down >= self.timeout || observation.crash_loop.is_some())
     }
 
     /// Whether a task that has been admitted fails its readiness check because its Qdrant cannot serve. On ECS it must
     /// know that it is not stopped for that, because its disk may hold the last replica.
     pub fn refuses_traffic(
         &self,
-        seen: &Observation,
+        observation: &Observation,
         on_ecs: bool,
-        service: Option<&WantedService>,
+        service: Option<&DesiredService>,
     ) -> bool {
         let keeps_its_disk = !on_ecs || service.is_some_and(|it| it.keeps_unready_tasks);
-        keeps_its_disk && self.cannot_serve(seen)
+        keeps_its_disk && self.cannot_serve(observation)
     }
 
     /// Wraps [`crate::decide`], and also takes the health of Qdrant into account.
     pub fn decide(
         &mut self,
         settings: &Settings,
-        memory: &mut TaskMemory,
+        memory: &mut MembershipState,
         passed: ElapsedTime,
-        seen: &Observation,
+        observation: &Observation,
         own: &Inspection,
     ) -> Decision {
-        let decision = self.decide_with_faults(settings, memory, passed, seen, own);
-        let responds =
-            matches!(&seen.child, Child::Running(Observed::Known(it)) if !it.consensus_stopped);
+        let decision = self.decide_with_faults(settings, memory, passed, observation, own);
+        let responds = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(it)) if !it.consensus_stopped);
         self.down = match responds && self.fault().is_none() {
             true => None,
-            false => Some(self.down.map_or(Duration::ZERO, |down| down + memory.step)),
+            false => Some(
+                self.down
+                    .map_or(Duration::ZERO, |down| down + memory.timer_step),
+            ),
         };
         decision
     }
@@ -137,63 +139,69 @@ impl HealthMemory {
     fn decide_with_faults(
         &mut self,
         settings: &Settings,
-        memory: &mut TaskMemory,
+        memory: &mut MembershipState,
         passed: ElapsedTime,
-        seen: &Observation,
+        observation: &Observation,
         own: &Inspection,
     ) -> Decision {
-        let was_ready = (memory.ready, memory.anew);
-        let mut decision = crate::decide(settings, memory, passed, seen);
-        let member = (seen.disk.label.as_ref()).is_some_and(|label| label.stage == Stage::Member)
+        let was_ready = (memory.ready, memory.needs_readmission);
+        let mut decision = crate::decide(settings, memory, passed, observation);
+        let member = (observation.disk.label.as_ref())
+            .is_some_and(|label| label.stage == Stage::Member)
             && decision.phase == Phase::Member
             && decision.state == NodeState::Member;
-        let (true, Child::Running(Observed::Known(qdrant))) = (member, &seen.child) else {
-            self.observe_no_answer(seen);
+        let (true, QdrantProcess::Running(Observed::Known(qdrant))) =
+            (member, &observation.qdrant_process)
+        else {
+            self.observe_no_answer(observation);
             return decision;
         };
-        let others = other_members(settings, seen);
+        let others = other_members(settings, observation);
         let agreement = own.layout.as_ref().map_or(Agreement::Unknown, |own| {
-            layout::compare(own, qdrant.leads, &others, qdrant.peers.len())
+            layout::compare(own, qdrant.is_leader, &others, qdrant.peers.len())
         });
-        self.observe(settings, memory.step, qdrant, own, &others, agreement);
+        self.observe(settings, memory.timer_step, qdrant, own, &others, agreement);
 
-        let first_ready = !was_ready.0 && !seen.disk.served && decision.ready.is_ok();
-        if first_ready && !self.may_become_ready(memory.early, own, &others) {
-            (memory.ready, memory.anew) = was_ready;
+        let first_ready = !was_ready.0 && !observation.disk.was_ready && decision.ready.is_ok();
+        if first_ready && !self.may_become_ready(memory.joined_during_formation, own, &others) {
+            (memory.ready, memory.needs_readmission) = was_ready;
             decision.ready = Err(NotReady::Unconfirmed);
         }
         let Some(fault) = self.process.fault else {
             return decision;
         };
-        let serving = others.iter().filter(|report| report.serves).count();
+        let serving = others.iter().filter(|report| report.is_serving).count();
         let peers_serve = serving * 2 >= qdrant.peers.len();
         decision.reason = Reason::Unhealthy(fault);
         decision.alarms.push(match peers_serve {
             true => Alarm::Unhealthy(fault),
             false => Alarm::CannotRun(fault.to_string()),
         });
-        match self.remedy(fault, qdrant.leads, peers_serve, agreement) {
+        match self.remedy(fault, qdrant.is_leader, peers_serve, agreement) {
             Remedy::Wait => {}
             Remedy::RequestRaftSnapshot => decision.action = Action::RequestRaftSnapshot,
             Remedy::Restart => {
                 self.restarts += 1;
                 self.stalled_restarts += u32::from(matches!(fault, Fault::Stalled(_)));
-                decision.action = Action::Kill;
+                decision.action = Action::KillQdrant;
             }
             Remedy::Rebuild => {
-                memory.verdict = Some(MustNotRun::Stopped(fault.to_string()));
-                decision.action = Action::Kill;
+                memory.must_not_run = Some(MustNotRun::Stopped(fault.to_string()));
+                decision.action = Action::KillQdrant;
             }
         }
         decision
     }
 
     /// Resets the timers when Qdrant has exited, but keeps them while it is only slow to respond.
-    fn observe_no_answer(&mut self, seen: &Observation) {
-        if !matches!(seen.child, Child::Running(Observed::Unknown(_))) {
+    fn observe_no_answer(&mut self, observation: &Observation) {
+        if !matches!(
+            observation.qdrant_process,
+            QdrantProcess::Running(Observed::Unknown(_))
+        ) {
             self.process = ProcessHealth::default();
         }
-        if seen.disk.label.is_none() {
+        if observation.disk.label.is_none() {
             (self.restarts, self.stalled_restarts, self.snapshot_requests) = (0, 0, 0);
         }
     }
@@ -208,8 +216,8 @@ impl HealthMemory {
         agreement: Agreement,
     ) {
         let process = &mut self.process;
-        let applied = qdrant.commit.saturating_sub(own.pending);
-        let ahead = |report: &&NodeReport| report.details.commit > Some(qdrant.commit);
+        let applied = qdrant.commit_index.saturating_sub(own.pending);
+        let ahead = |report: &&NodeReport| report.details.commit_index > Some(qdrant.commit_index);
         let behind = own.pending > 0 || others.iter().any(ahead);
         process.stalled = match behind && applied == process.applied {
             true => process.stalled + step,
@@ -294,9 +302,13 @@ impl HealthMemory {
 }
 
 /// The other members of this generation whose Qdrant is responding.
-fn other_members<'a>(settings: &Settings, seen: &'a Observation) -> Vec<&'a NodeReport> {
-    let generation = seen.disk.label.as_ref().map(|label| &label.generation);
-    let reports = reports_by_address(seen).map(|(_, report)| report);
+fn other_members<'a>(settings: &Settings, observation: &'a Observation) -> Vec<&'a NodeReport> {
+    let generation = observation
+        .disk
+        .label
+        .as_ref()
+        .map(|label| &label.generation);
+    let reports = reports_by_address(observation).map(|(_, report)| report);
     reports
         .filter(|report| report.service == settings.service && report.state == NodeState::Member)
         .filter(|report| report.generation.as_ref() == generation && !report.peers.is_empty())

@@ -5,14 +5,14 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::ids::GenerationId;
 use crate::membership::fence::leave;
-use crate::membership::may_found;
-use crate::membership::memory::TaskMemory;
+use crate::membership::may_bootstrap;
+use crate::membership::memory::MembershipState;
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, rejoin};
 use crate::membership::{evidence, fencing};
-use crate::observation::{Child, Observation};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
@@ -20,81 +20,91 @@ use crate::settings::Settings;
 /// Decides the next action of a task that is joining a generation (stage `Joining`).
 pub(crate) fn decide(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
     if let Some(mark) = &label.rejoin {
         // Reset the timers of the previous generation. The members of the new one may not list this peer yet.
-        memory.listed = false;
-        memory.unlisted = Duration::ZERO;
-        memory.no_commit = Duration::ZERO;
-        return fencing::superseded(settings, memory, seen, label)
-            .unwrap_or_else(|| rejoin::decide(settings, memory, seen, label, mark));
+        memory.was_in_raft = false;
+        memory.missing_from_raft_for = Duration::ZERO;
+        memory.without_commit_for = Duration::ZERO;
+        return fencing::superseded(settings, memory, observation, label)
+            .unwrap_or_else(|| rejoin::decide(settings, memory, observation, label, mark));
     }
-    commits::count_time_without_commit(settings, memory, seen, label);
-    let mut decision = rules(settings, memory, seen, label);
+    commits::count_time_without_commit(settings, memory, observation, label);
+    let mut decision = rules(settings, memory, observation, label);
     // A joining peer takes part in quorum recovery, because its data may be needed, but others do not wait for it.
-    decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, seen);
+    decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, observation);
     if decision.quorum_lost {
         decision.recovery.cannot_claim =
-            may_claim::why_we_cannot_claim(settings, memory, seen, label);
+            may_claim::why_we_cannot_claim(settings, memory, observation, label);
     }
     if decision.state == NodeState::Empty {
         // Any data received so far may be the last replica of a shard.
-        decision.state = match seen.disk.collections {
+        decision.state = match observation.disk.collections {
             true => NodeState::HoldsData,
             false => NodeState::Joining,
         };
     }
-    commits::report_doubt(settings, memory, seen, label, &mut decision);
+    commits::report_suspected_quorum_loss(settings, memory, observation, label, &mut decision);
     decision
 }
 
 fn rules(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    if let Some(decision) = fencing::superseded(settings, memory, seen, label)
-        .or_else(|| own_removal::stop_removed_peer(settings, memory, seen, label))
-        .or_else(|| stuck_and_lost(settings, memory, seen, label))
-        .or_else(|| claim::stop_for_claim(settings, memory, seen, label))
-        .or_else(|| claim::stay_stopped_for_claim(seen, label))
+    if let Some(decision) = fencing::superseded(settings, memory, observation, label)
+        .or_else(|| own_removal::stop_removed_peer(settings, memory, observation, label))
+        .or_else(|| stuck_and_lost(settings, memory, observation, label))
+        .or_else(|| claim::stop_for_claim(settings, memory, observation, label))
+        .or_else(|| claim::stay_stopped_for_claim(observation, label))
     {
         return decision;
     }
-    match &seen.child {
-        Child::Running(Observed::Known(qdrant)) if qdrant.is_voter => {
+    match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_voter => {
             match label.formed(&settings.service, false) {
-                Some(formed) => {
-                    Decision::act(Phase::Joining, Action::Settle(formed), Reason::InCluster)
-                }
+                Some(formed) => Decision::act(
+                    Phase::Joining,
+                    Action::RecordMembership(formed),
+                    Reason::InCluster,
+                ),
                 None => Decision::wait(Phase::Joining, Reason::Learner),
             }
         }
-        Child::Running(Observed::Known(_)) => Decision::wait(Phase::Joining, Reason::Learner),
-        Child::Running(Observed::Unknown(_)) => {
+        QdrantProcess::Running(Observed::Known(_)) => {
+            Decision::wait(Phase::Joining, Reason::Learner)
+        }
+        QdrantProcess::Running(Observed::Unknown(_)) => {
             Decision::wait(Phase::Joining, Reason::QdrantStarting)
         }
-        Child::Backoff(why) => Decision::wait(Phase::Joining, Reason::Resting(why.clone())),
+        QdrantProcess::Backoff(why) => {
+            Decision::wait(Phase::Joining, Reason::BackingOff(why.clone()))
+        }
         // A nonzero Raft term on disk shows that the peer has already joined, so it does not need `--bootstrap`
         // (docs/qdrant.md).
-        Child::Stopped if seen.disk.joined => {
+        QdrantProcess::Stopped if observation.disk.joined => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)
         }
-        Child::Stopped if let Some(other) = other_live_generation(settings, seen, label) => {
-            leave(seen, Reason::Superseded(other))
+        QdrantProcess::Stopped
+            if let Some(other) = other_live_generation(settings, observation, label) =>
+        {
+            leave(observation, Reason::Superseded(other))
         }
-        Child::Stopped => match newcomer::join_target(settings, seen, Some(&label.generation)) {
-            JoinTarget::Conflict(alarm) => {
-                Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
+        QdrantProcess::Stopped => {
+            match newcomer::join_target(settings, observation, Some(&label.generation)) {
+                JoinTarget::Conflict(alarm) => {
+                    Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
+                }
+                JoinTarget::Join(formed) => newcomer::join(memory, settings, observation, formed),
+                JoinTarget::NoMember => discard_if_lost(settings, memory, observation, label)
+                    .unwrap_or_else(|| without_members(settings, memory, observation, label)),
             }
-            JoinTarget::Join(formed) => newcomer::join(memory, settings, seen, formed),
-            JoinTarget::Nobody => discard_if_lost(settings, memory, seen, label)
-                .unwrap_or_else(|| without_members(settings, memory, seen, label)),
-        },
+        }
     }
 }
 
@@ -102,14 +112,14 @@ fn rules(
 /// empty.
 fn other_live_generation(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<GenerationId> {
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let ours = confirmed
         .values()
         .any(|(_, formed)| formed.generation == label.generation);
-    if ours || seen.disk.joined || seen.disk.collections {
+    if ours || observation.disk.joined || observation.disk.collections {
         return None;
     }
     let best = evidence::highest_generation(&confirmed).ok().flatten()?;
@@ -120,23 +130,24 @@ fn other_live_generation(
 /// that restarts Qdrant.
 pub(crate) fn stuck_and_lost(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if !commits::is_stuck(settings, memory, seen) {
+    if !commits::is_stuck(settings, memory, observation) {
         return None;
     }
     // A live member of another generation is enough reason to leave, because this disk has no data to lose.
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     match confirmed
         .values()
         .find(|(_, formed)| formed.generation != label.generation)
     {
-        Some((_, other)) => {
-            Some(leave(seen, Reason::Superseded(other.generation.clone())).state(NodeState::Stuck))
-        }
-        None => discard_if_lost(settings, memory, seen, label),
+        Some((_, other)) => Some(
+            leave(observation, Reason::Superseded(other.generation.clone()))
+                .state(NodeState::Stuck),
+        ),
+        None => discard_if_lost(settings, memory, observation, label),
     }
 }
 
@@ -144,45 +155,46 @@ pub(crate) fn stuck_and_lost(
 /// but does not restart the loss timer.
 fn discard_if_lost(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if seen.disk.collections {
+    if observation.disk.collections {
         return None;
     }
-    let store = evidence::our_store(settings, seen, label)?;
+    let store = evidence::our_store(settings, observation, label)?;
     // A wiped store has no record of the generation, and only a live member could recreate it.
     let previous = store.formed().map(|formed| &formed.generation);
     let ours = previous.is_none_or(|formed| *formed == label.generation);
     // A clean shutdown also ends the generation: the only node may have shut down while this task was joining.
-    let ended =
-        || evidence::valid_clean_shutdown(settings, seen, store, &label.generation).is_some();
-    if !ours || !(memory.silence.complete(settings) || ended()) {
+    let ended = || {
+        evidence::valid_clean_shutdown(settings, observation, store, &label.generation).is_some()
+    };
+    if !ours || !(memory.all_unreachable.complete(settings) || ended()) {
         return None;
     }
-    let next = may_found::may_found(settings, memory, seen, store, previous).ok()?;
-    Some(leave(seen, next.reason).state(NodeState::Stuck))
+    let next = may_bootstrap::may_bootstrap(settings, memory, observation, store, previous).ok()?;
+    Some(leave(observation, next.reason).state(NodeState::Stuck))
 }
 
 /// Decides the next action while Qdrant is stopped and no confirmed member of this generation is reachable.
 fn without_members(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
     // The task that holds an open claim may have died. Any task may abandon such a claim.
-    if let Observed::Known(store) = &seen.store
-        && store.undecided().is_some()
+    if let Observed::Known(store) = &observation.store
+        && store.open_claim().is_some()
     {
-        return newcomer::without_peers(settings, memory, seen);
+        return newcomer::without_peers(settings, memory, observation);
     }
-    let store_lost_it = seen
+    let store_lost_it = observation
         .store
         .known()
         .is_some_and(|store| store.formed().is_none());
-    if store_lost_it && !seen.disk.joined && !seen.disk.collections {
+    if store_lost_it && !observation.disk.joined && !observation.disk.collections {
         // No member is reachable, the store has no record of the generation, and this disk holds no data.
         let reason = Reason::Unverified("the store has no formed generation".to_owned());
         return Decision::act(
@@ -193,13 +205,13 @@ fn without_members(
     }
     let mut decision = Decision::wait(
         Phase::Waiting,
-        Reason::NobodyAnswers {
+        Reason::NoMemberReachable {
             generation: label.generation.clone(),
-            silent: memory.silence.lasted(),
-            hindrance: memory.silence.hindrance().map(str::to_owned),
+            unreachable: memory.all_unreachable.lasted(),
+            hindrance: memory.all_unreachable.reset_reason().map(str::to_owned),
         },
     );
-    if seen.disk.quarantined {
+    if observation.disk.quarantined {
         decision.alarms.push(Alarm::QuarantinedDataBlocks);
     }
     decision

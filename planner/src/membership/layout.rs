@@ -36,11 +36,11 @@ pub(crate) fn compare(
             continue;
         };
         // Most Raft entries do not change replica states, so equal states count as agreement at any commit index.
-        let comparable = own.commit.is_some() && layout.commit == own.commit;
+        let comparable = own.commit_index.is_some() && layout.commit_index == own.commit_index;
         if comparable || layout.digest == own.digest {
             let (count, has_leader) = votes.entry(&layout.digest).or_insert((0, false));
             *count += 1;
-            *has_leader |= report.leads;
+            *has_leader |= report.is_leader;
         }
     }
     let wins = |(_, (count, has_leader)): &(&str, (usize, bool))| {
@@ -55,7 +55,7 @@ pub(crate) fn compare(
 
 /// Whether another member is the leader and last reported replica states that differ from `own`.
 pub(crate) fn differs_from_leader(own: Option<&Layout>, others: &[&NodeReport]) -> bool {
-    let leaders = others.iter().filter(|report| report.leads);
+    let leaders = others.iter().filter(|report| report.is_leader);
     leaders
         .filter_map(|leader| leader.details.health.layout.as_ref())
         .any(|theirs| own.is_none_or(|own| own.digest != theirs.digest))

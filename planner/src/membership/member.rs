@@ -5,12 +5,12 @@ use crate::membership::duties;
 use crate::membership::evidence::our_store;
 use crate::membership::fence::fence;
 use crate::membership::joiner::stuck_and_lost;
-use crate::membership::memory::{MustNotRun, TaskMemory};
+use crate::membership::memory::{MembershipState, MustNotRun};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, survivors};
 use crate::membership::{clean_shutdown, evidence, fencing, quarantine, suspension};
-use crate::observation::{Child, Observation, Probe, Qdrant};
+use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
@@ -19,30 +19,32 @@ use crate::settings::Settings;
 /// Decides the next action of a cluster member (stage `Member`).
 pub(crate) fn decide(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    commits::count_time_without_commit(settings, memory, seen, label);
-    let suspend = suspension::must_suspend(settings, memory, seen, label);
+    commits::count_time_without_commit(settings, memory, observation, label);
+    let suspend = suspension::must_suspend(settings, memory, observation, label);
     // The first rule that applies decides.
-    let mut decision = fencing::superseded(settings, memory, seen, label)
-        .or_else(|| broken_peer_stops_for_claim(settings, memory, seen, label))
-        .or_else(|| own_removal::stop_removed_peer(settings, memory, seen, label))
-        .or_else(|| stuck_and_lost(settings, memory, seen, label))
-        .or_else(|| follow_own_claim(settings, memory, seen, label))
-        .or_else(|| clean_shutdown::restart_after_clean_shutdown(settings, memory, seen, label))
-        .or_else(|| claim::stop_for_claim(settings, memory, seen, label))
-        .or_else(|| claim::stay_stopped_for_claim(seen, label))
-        .unwrap_or_else(|| run_member(settings, memory, seen, label));
-    if label.recovery_claim.is_none() && label.ended.is_none() {
-        start_quorum_recovery(settings, memory, seen, label, &mut decision);
+    let mut decision = fencing::superseded(settings, memory, observation, label)
+        .or_else(|| broken_peer_stops_for_claim(settings, memory, observation, label))
+        .or_else(|| own_removal::stop_removed_peer(settings, memory, observation, label))
+        .or_else(|| stuck_and_lost(settings, memory, observation, label))
+        .or_else(|| follow_own_claim(settings, memory, observation, label))
+        .or_else(|| {
+            clean_shutdown::restart_after_clean_shutdown(settings, memory, observation, label)
+        })
+        .or_else(|| claim::stop_for_claim(settings, memory, observation, label))
+        .or_else(|| claim::stay_stopped_for_claim(observation, label))
+        .unwrap_or_else(|| run_member(settings, memory, observation, label));
+    if label.recovery_claim.is_none() && label.final_backup.is_none() {
+        start_quorum_recovery(settings, memory, observation, label, &mut decision);
     }
     decision.suspend = suspend;
-    decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, seen);
+    decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, observation);
     if decision.quorum_lost {
         decision.recovery.cannot_claim =
-            may_claim::why_we_cannot_claim(settings, memory, seen, label);
+            may_claim::why_we_cannot_claim(settings, memory, observation, label);
     }
     if decision.state == NodeState::Empty {
         decision.state = match decision.phase {
@@ -50,7 +52,7 @@ pub(crate) fn decide(
             _ => NodeState::HoldsData,
         };
     }
-    commits::report_doubt(settings, memory, seen, label, &mut decision);
+    commits::report_suspected_quorum_loss(settings, memory, observation, label, &mut decision);
     decision
 }
 
@@ -58,55 +60,58 @@ pub(crate) fn decide(
 /// and the task that leads the recovery waits for that report.
 fn broken_peer_stops_for_claim(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let broke = matches!(memory.verdict, Some(MustNotRun::Stopped(_)));
-    if !broke || label.recovery_claim.is_some() || matches!(seen.child, Child::Running(_)) {
+    let broke = matches!(memory.must_not_run, Some(MustNotRun::Stopped(_)));
+    if !broke
+        || label.recovery_claim.is_some()
+        || matches!(observation.qdrant_process, QdrantProcess::Running(_))
+    {
         return None;
     }
-    claim::stop_for_claim(settings, memory, seen, label)
+    claim::stop_for_claim(settings, memory, observation, label)
 }
 
 fn follow_own_claim(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
     let mark = label.recovery_claim.as_ref()?;
-    Some(claim::decide(settings, memory, seen, label, mark))
+    Some(claim::decide(settings, memory, observation, label, mark))
 }
 
 /// Starts quorum recovery (R8) if the quorum is lost and no other action is pending.
 fn start_quorum_recovery(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
     decision: &mut Decision,
 ) {
     let waits = matches!(
         decision.reason,
-        Reason::NobodyOfNextGeneration(_) | Reason::NobodyLeads | Reason::SurvivorsFirst(_)
+        Reason::NextGenerationUnreachable(_) | Reason::NoLeader | Reason::SurvivorsFirst(_)
     );
     let idle = decision.action == Action::Wait && (decision.phase == Phase::Member || waits);
-    if !idle || !may_claim::is_quorum_lost(settings, memory, seen) {
+    if !idle || !may_claim::is_quorum_lost(settings, memory, observation) {
         return;
     }
-    if let Some(abandon) = may_claim::abandon_expired(settings, memory, seen, label) {
+    if let Some(abandon) = may_claim::abandon_expired(settings, memory, observation, label) {
         decision.action = abandon.action;
         decision.reason = abandon.reason;
         return;
     }
-    match may_claim::may_claim(settings, memory, seen, label) {
+    match may_claim::may_claim(settings, memory, observation, label) {
         Ok(claim) => {
             let action = Decision::act(Phase::RecoveringQuorum, claim, Reason::MayClaimRecovery);
             *decision = action.state(NodeState::HoldsData);
         }
         Err(why) if waits => {
-            let generation = survivors::generation_to_rejoin(settings, seen, label)
+            let generation = survivors::generation_to_rejoin(settings, observation, label)
                 .map_or(&label.generation, |formed| &formed.generation)
                 .clone();
             decision.alarms.push(Alarm::SurvivorsWait {
@@ -114,41 +119,51 @@ fn start_quorum_recovery(
                 why: why.into(),
             });
         }
-        // `commits::report_doubt` raises the alarm for this case.
+        // `commits::report_suspected_quorum_loss` raises the alarm for this case.
         Err(_) => {}
     }
 }
 
 fn run_member(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    if let Err((why, alarm)) = verify(settings, memory, seen, label) {
+    if let Err((why, alarm)) = verify(settings, memory, observation, label) {
         let reason = Reason::Unverified(why);
-        let mut decision = match seen.child {
-            Child::Running(_) => Decision::act(Phase::Waiting, Action::Kill, reason),
+        let mut decision = match observation.qdrant_process {
+            QdrantProcess::Running(_) => Decision::act(Phase::Waiting, Action::KillQdrant, reason),
             _ => Decision::wait(Phase::Waiting, reason),
         };
         decision.alarms.extend(alarm);
         return decision;
     }
-    let decision = match &seen.child {
-        Child::Running(Observed::Known(qdrant)) => {
-            return serve(settings, memory, seen, label, qdrant);
+    let decision = match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) => {
+            return serve(settings, memory, observation, label, qdrant);
         }
-        Child::Stopped => Decision::act(Phase::Member, Action::StartMember, Reason::QdrantStopped),
-        Child::Backoff(why) => Decision::wait(Phase::Member, Reason::Resting(why.clone())),
-        Child::Running(Observed::Unknown(_)) => {
+        QdrantProcess::Stopped => {
+            Decision::act(Phase::Member, Action::StartMember, Reason::QdrantStopped)
+        }
+        QdrantProcess::Backoff(why) => {
+            Decision::wait(Phase::Member, Reason::BackingOff(why.clone()))
+        }
+        QdrantProcess::Running(Observed::Unknown(_)) => {
             Decision::wait(Phase::Member, Reason::QdrantStarting)
         }
     };
-    match &seen.crash_loop {
+    match &observation.crash_loop {
         // Restarts continue with increasing backoff while the task asks for permission to quarantine.
-        Some(why) if seen.disk.collections => {
+        Some(why) if observation.disk.collections => {
             let why = format!("it is in a crash loop: {why}");
-            quarantine::quarantine_or_ask(settings, seen, label, why, decision)
+            quarantine::quarantine_or_request_permission(
+                settings,
+                observation,
+                label,
+                why,
+                decision,
+            )
         }
         _ => decision,
     }
@@ -162,14 +177,14 @@ fn run_member(
 /// brain. It also waits if the store belongs to another cluster, which may be running.
 fn verify(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Result<(), (String, Option<Alarm>)> {
     if memory.verified {
         return Ok(());
     }
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let same = confirmed
         .values()
         .any(|(report, formed)| report.verified && formed.generation == label.generation);
@@ -188,7 +203,7 @@ fn verify(
         );
         return Err((what.clone(), Some(Alarm::Contradiction(what))));
     }
-    let store = match (&seen.store, our_store(settings, seen, label)) {
+    let store = match (&observation.store, our_store(settings, observation, label)) {
         (_, Some(store)) if store.identity.is_some() => Ok(()),
         (Observed::Known(_), Some(_)) => Err("the store is empty".to_owned()),
         (Observed::Known(_), None) => {
@@ -198,7 +213,8 @@ fn verify(
         (Observed::Unknown(why), _) => Err(format!("the store cannot be read ({why})")),
     };
     if let Err(store) = store {
-        dns_is_witness(settings, memory, seen).map_err(|dns| (format!("{store}, {dns}"), None))?;
+        dns_is_witness(settings, memory, observation)
+            .map_err(|dns| (format!("{store}, {dns}"), None))?;
     }
     memory.verified = true;
     Ok(())
@@ -207,14 +223,14 @@ fn verify(
 /// Checks that every address in DNS returns a node report, which rules out an unseen cluster.
 fn dns_is_witness(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
 ) -> Result<(), Obstacle> {
-    let listed = memory.dns.settled(settings, &seen.dns)?;
+    let listed = memory.dns.settled_addresses(settings, &observation.dns)?;
     let unreachable = listed
         .iter()
         .filter(|address| **address != settings.address)
-        .find(|address| !matches!(seen.peers.get(*address), Some(Probe::Task { .. })));
+        .find(|address| !matches!(observation.peers.get(*address), Some(Probe::Task { .. })));
     match unreachable {
         Some(address) => Err(format!("and DNS lists {address}, which is unreachable").into()),
         None => Ok(()),
@@ -230,16 +246,16 @@ fn is_unrelated(formed: &ClusterIdentity, label: &DataLabel) -> bool {
 
 fn serve(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
     qdrant: &Qdrant,
 ) -> Decision {
     let mut decision = Decision::wait(Phase::Member, Reason::InCluster);
-    if commits::is_stuck(settings, memory, seen) {
+    if commits::is_stuck(settings, memory, observation) {
         decision
             .alarms
-            .extend(duties::store_alarm(settings, seen, label));
+            .extend(duties::store_alarm(settings, observation, label));
         return decision;
     }
     if let Observed::Known(Some(cluster_identity)) = &qdrant.cluster_identity
@@ -251,12 +267,19 @@ fn serve(
             cluster_identity.generation, label.generation
         );
         // Remember the mismatch, because it cannot be observed again once Qdrant is stopped.
-        memory.verdict = Some(MustNotRun::Broken(what.clone()));
-        return fence(seen, Alarm::BrokenChain(what));
+        memory.must_not_run = Some(MustNotRun::Broken(what.clone()));
+        return fence(observation, Alarm::BrokenChain(what));
     }
-    duties::fulfil_duties(settings, memory.early, seen, label, qdrant, &mut decision);
+    duties::fulfil_duties(
+        settings,
+        memory.joined_during_formation,
+        observation,
+        label,
+        qdrant,
+        &mut decision,
+    );
     if decision.ready.is_ok() {
-        (memory.ready, memory.anew) = (true, false);
+        (memory.ready, memory.needs_readmission) = (true, false);
     }
     decision
 }

@@ -10,72 +10,72 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::ids::{PeerId, Token};
 use crate::membership::evidence;
 use crate::membership::quorum_recovery::missing_peers;
-use crate::membership::silence::SilenceEvidence;
-use crate::observation::{Child, Dns, Observation, Probe, Store};
+use crate::membership::unreachable_timer::LivenessEvidence;
+use crate::observation::{Dns, Observation, Probe, QdrantProcess, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::settings::{DNS_ANSWERS, DNS_LIMIT, Settings};
 
-pub use crate::membership::silence::Silence;
-pub(crate) use crate::membership::silence::count;
+pub use crate::membership::unreachable_timer::UnreachableTimer;
+pub(crate) use crate::membership::unreachable_timer::count;
 
 /// The state kept between iterations. It is not persisted, so a new process starts with the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct TaskMemory {
+pub struct MembershipState {
     /// The recent DNS responses.
     pub dns: DnsMemory,
     /// How long all members of the highest formed generation have been unreachable.
-    pub silence: Silence,
+    pub all_unreachable: UnreachableTimer,
     /// How long the missing peers of this task's own generation have been unreachable (R8).
-    pub majority: Silence,
+    pub majority_unreachable: UnreachableTimer,
     /// How long the lease of the highest claim has gone without renewal.
     pub claim: ClaimWatch,
     /// The time that the last iteration added to each timer; zero if too much time passed between iterations.
-    pub step: Duration,
+    pub timer_step: Duration,
     /// How long this node has gone without a Raft commit.
-    pub no_commit: Duration,
+    pub without_commit_for: Duration,
     /// How many times Qdrant's consensus thread has stopped with no stable period in between.
     pub(crate) consensus_stops: u8,
     /// How long Qdrant's consensus thread has run since it last stopped or lost its leader.
-    pub calm: Duration,
+    pub consensus_stable_for: Duration,
     /// Why this disk's peer must not run again. Kept until the disk is wiped or quarantined.
-    pub verdict: Option<MustNotRun>,
+    pub must_not_run: Option<MustNotRun>,
     /// How long this task has held its claim without being able to form it.
-    pub holding: Duration,
+    pub claim_held_for: Duration,
     /// This task's last failed claim, which delays its next one. Kept until the task belongs to a cluster.
-    pub(crate) gave_up: Option<FailedClaim>,
+    pub(crate) last_failed_claim: Option<FailedClaim>,
     /// How long this task has not been a working member.
-    pub(crate) adrift: Duration,
+    pub(crate) not_a_member_for: Duration,
     /// How long this peer has been missing from the Raft configuration of a majority of the members.
-    pub unlisted: Duration,
+    pub missing_from_raft_for: Duration,
     /// Whether other members have listed this peer in their Raft configuration before.
-    pub listed: bool,
+    pub was_in_raft: bool,
     /// Set while this peer may have been removed without its knowledge. Qdrant is suspended until that is resolved.
-    pub doubt: Option<MembershipDoubt>,
+    pub suspected_removal: Option<SuspectedRemoval>,
     /// How long probes of at least one address have been inconclusive.
     pub unreadable: Duration,
     /// Whether the local data was confirmed to belong to the cluster since this process started or was last paused.
     pub verified: bool,
     /// Whether the data is being quarantined because the cluster does not need it.
-    pub(crate) gave_up_data: bool,
+    pub(crate) is_quarantining: bool,
     /// Whether the task has become ready. It then stays ready as long as it keeps its data.
     pub ready: bool,
     /// The task is starting over with an empty disk and must be admitted again before it is ready. Earlier readiness
     /// must not carry over: a newly joined Qdrant accepts writes before it has learned the replica placement, and such
     /// writes were observed to miss replicas.
-    pub anew: bool,
+    pub needs_readmission: bool,
     /// The task joined before the cluster reached its initial size, so it needs no permission to serve.
-    pub early: bool,
+    pub joined_during_formation: bool,
     /// How long members have been reachable without a leader.
-    pub leaderless: Duration,
+    pub leaderless_for: Duration,
     /// The number of join attempts, used to rotate through the peers.
-    pub joins: u8,
+    pub join_attempts: u8,
     /// How long all higher-priority peers have reported that they cannot start quorum recovery.
-    pub deferred: Duration,
+    pub others_cannot_claim_for: Duration,
     /// The members whose replicas may replace the local ones after a rejoin, and how long that set has been stable.
-    pub settled: Option<(BTreeSet<PeerId>, Duration)>,
+    pub stable_members: Option<(BTreeSet<PeerId>, Duration)>,
     /// How long this task has waited for another peer to rejoin first after a quorum recovery.
-    pub queued: Duration,
+    pub rejoin_queued_for: Duration,
 }
 
 /// The time between two observations, by this task's own monotonic clock.
@@ -84,7 +84,7 @@ pub struct ElapsedTime {
     /// The total interval; zero for the first observation.
     pub time: Duration,
     /// The longest part of the interval during which this process was paused.
-    pub asleep: Duration,
+    pub frozen_for: Duration,
 }
 
 /// Why this process must not start Qdrant on the current data again.
@@ -116,95 +116,110 @@ impl FailedClaim {
     }
 }
 
-impl TaskMemory {
+impl MembershipState {
     /// Lets a Qdrant that failed on its data start again, after an operator's remedy. A removed peer stays fenced.
     pub fn allow_restart(&mut self) {
         self.consensus_stops = 0;
-        (self.verdict).take_if(|verdict| matches!(verdict, MustNotRun::Stopped(_)));
+        (self.must_not_run).take_if(|verdict| matches!(verdict, MustNotRun::Stopped(_)));
     }
 
     /// Whether other members have ever listed this peer: during this process, or earlier, if the disk shows that it
     /// was admitted to serve.
-    pub(crate) fn was_listed(&self, seen: &Observation) -> bool {
-        self.listed || (seen.disk.served && !self.anew)
+    pub(crate) fn was_listed(&self, observation: &Observation) -> bool {
+        self.was_in_raft || (observation.disk.was_ready && !self.needs_readmission)
     }
 
     /// Updates all timers from one observation.
-    pub fn observe(&mut self, settings: &Settings, passed: ElapsedTime, seen: &Observation) {
+    pub fn observe(&mut self, settings: &Settings, passed: ElapsedTime, observation: &Observation) {
         // Time during which this task was paused, or its iteration was stalled, must not count against other tasks.
-        let step = (passed.time <= settings.gap).then_some(passed.time);
+        let step = (passed.time <= settings.max_iteration_gap).then_some(passed.time);
         // A paused task may have been declared dead and must verify its data again. A task that only waited for a slow
         // store remained reachable.
-        let slept = passed.asleep > settings.loss_timeout / 2;
+        let slept = passed.frozen_for > settings.loss_timeout / 2;
         if slept {
             self.verified = false;
         }
-        if passed.asleep >= settings.sleep {
-            self.doubt = Some(MembershipDoubt::default());
+        if passed.frozen_for >= settings.freeze_threshold {
+            self.suspected_removal = Some(SuspectedRemoval::default());
         }
-        self.step = step.unwrap_or_default();
+        self.timer_step = step.unwrap_or_default();
         // DNS responses stay valid through slow iterations. Only a long pause invalidates them.
         let awake = (!slept).then_some(passed.time);
-        self.dns.observe(settings, awake, &seen.dns);
-        self.claim.observe(settings, step, &seen.store);
-        let total = SilenceEvidence::of_total_loss(settings, seen);
-        self.silence.observe(settings, step, total);
+        self.dns.observe(settings, awake, &observation.dns);
+        self.claim.observe(settings, step, &observation.store);
+        let total = LivenessEvidence::of_total_loss(settings, observation);
+        self.all_unreachable.observe(settings, step, total);
         // Run the timer for the missing peers concurrently with `no_commit`, so that the two timeouts do not add up.
-        match missing_peers::is_quorum_in_doubt(settings, self.no_commit, seen) {
+        match missing_peers::is_quorum_loss_suspected(
+            settings,
+            self.without_commit_for,
+            observation,
+        ) {
             true => {
-                let watched = missing_peers::silence_of_missing(settings, seen);
-                self.majority.observe(settings, step, watched);
+                let watched = missing_peers::evidence_about_missing_peers(settings, observation);
+                self.majority_unreachable.observe(settings, step, watched);
             }
-            false => self.majority = Silence::default(),
+            false => self.majority_unreachable = UnreachableTimer::default(),
         }
-        self.deferred = match missing_peers::all_before_us_cannot(settings, seen) && step.is_some()
+        self.others_cannot_claim_for =
+            match missing_peers::no_higher_priority_peer_can_claim(settings, observation)
+                && step.is_some()
+            {
+                true => count(
+                    self.others_cannot_claim_for,
+                    self.timer_step,
+                    settings.loss_timeout,
+                ),
+                false => Duration::ZERO,
+            };
+        if observation
+            .disk
+            .label
+            .as_ref()
+            .is_none_or(|s| s.rejoin.is_none())
         {
-            true => count(self.deferred, self.step, settings.loss_timeout),
-            false => Duration::ZERO,
-        };
-        if seen.disk.label.as_ref().is_none_or(|s| s.rejoin.is_none()) {
-            self.settled = None;
+            self.stable_members = None;
         }
         if step.is_none() {
-            self.no_commit = Duration::ZERO;
-            self.unlisted = Duration::ZERO;
-            self.holding = Duration::ZERO;
-            self.leaderless = Duration::ZERO;
-            self.queued = Duration::ZERO;
+            self.without_commit_for = Duration::ZERO;
+            self.missing_from_raft_for = Duration::ZERO;
+            self.claim_held_for = Duration::ZERO;
+            self.leaderless_for = Duration::ZERO;
+            self.rejoin_queued_for = Duration::ZERO;
         }
-        self.early &= seen.disk.label.is_some();
-        self.early |= came_early(seen);
-        match &seen.disk.label {
+        self.joined_during_formation &= observation.disk.label.is_some();
+        self.joined_during_formation |= came_early(observation);
+        match &observation.disk.label {
             None => {
                 // Data quarantined for a newer generation may hold a shard's only replica, so the task stays ready.
-                if self.gave_up_data || !seen.disk.quarantined {
-                    (self.ready, self.anew) = (false, true);
+                if self.is_quarantining || !observation.disk.quarantined {
+                    (self.ready, self.needs_readmission) = (false, true);
                 }
-                self.gave_up_data = false;
-                self.verdict = None;
-                self.doubt = None;
+                self.is_quarantining = false;
+                self.must_not_run = None;
+                self.suspected_removal = None;
                 self.consensus_stops = 0;
-                self.no_commit = Duration::ZERO;
-                self.unlisted = Duration::ZERO;
-                self.listed = false;
+                self.without_commit_for = Duration::ZERO;
+                self.missing_from_raft_for = Duration::ZERO;
+                self.was_in_raft = false;
                 self.verified = false;
-                self.holding = Duration::ZERO;
+                self.claim_held_for = Duration::ZERO;
             }
-            Some(label) if label.claims().is_none() => {
-                self.holding = Duration::ZERO;
+            Some(label) if label.claimed_generation().is_none() => {
+                self.claim_held_for = Duration::ZERO;
                 // A member without a quorum keeps its failed claim, so that the backoff still applies.
-                if self.no_commit < settings.loss_timeout {
-                    self.gave_up = None;
+                if self.without_commit_for < settings.loss_timeout {
+                    self.last_failed_claim = None;
                 }
             }
             Some(_) => {}
         }
-        if let Some(gave_up) = &mut self.gave_up {
+        if let Some(gave_up) = &mut self.last_failed_claim {
             let limit = settings.loss_timeout + settings.claim_timeout;
-            gave_up.since = count(gave_up.since, self.step, limit);
+            gave_up.since = count(gave_up.since, self.timer_step, limit);
         }
-        self.unreadable = match evidence::unreadable_peer(seen) {
-            Some(_) => count(self.unreadable, self.step, settings.claim_timeout),
+        self.unreadable = match evidence::unreadable_peer(observation) {
+            Some(_) => count(self.unreadable, self.timer_step, settings.claim_timeout),
             None => Duration::ZERO,
         };
     }
@@ -212,24 +227,24 @@ impl TaskMemory {
 
 /// Whether the cluster identity, read locally or from a member, shows that this generation is still below its initial
 /// size.
-fn came_early(seen: &Observation) -> bool {
-    let Some(label) = &seen.disk.label else {
+fn came_early(observation: &Observation) -> bool {
+    let Some(label) = &observation.disk.label else {
         return false;
     };
-    let own = match &seen.child {
-        Child::Running(Observed::Known(qdrant)) => {
+    let own = match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) => {
             qdrant.cluster_identity.known().and_then(Option::as_ref)
         }
         _ => None,
     };
-    let theirs = seen.peers.values().filter_map(|probe| match probe {
+    let theirs = observation.peers.values().filter_map(|probe| match probe {
         Probe::Task {
             cluster_identity, ..
         } => cluster_identity.as_ref(),
         _ => None,
     });
     own.into_iter().chain(theirs).any(|cluster_identity| {
-        cluster_identity.generation == label.generation && !cluster_identity.complete
+        cluster_identity.generation == label.generation && !cluster_identity.reached_initial_size
     })
 }
 
@@ -253,7 +268,7 @@ pub struct DnsMemory {
 
 impl DnsMemory {
     fn observe(&mut self, settings: &Settings, step: Option<Duration>, dns: &Dns) {
-        let (Some(step), Dns::Arrived(answer)) = (step, dns) else {
+        let (Some(step), Dns::Resolved(answer)) = (step, dns) else {
             *self = Self::default();
             return;
         };
@@ -281,16 +296,20 @@ impl DnsMemory {
     }
 
     /// Whether only a few more DNS responses are needed, so that the next lookup should follow without delay.
-    pub fn arriving(&self) -> bool {
+    pub fn is_almost_settled(&self) -> bool {
         (1..DNS_ANSWERS).contains(&self.answers.len())
     }
 
     /// Returns the addresses to probe before bootstrapping, or why DNS cannot be trusted yet.
-    pub fn settled(&self, settings: &Settings, now: &Dns) -> Result<BTreeSet<IpAddr>, Obstacle> {
+    pub fn settled_addresses(
+        &self,
+        settings: &Settings,
+        now: &Dns,
+    ) -> Result<BTreeSet<IpAddr>, Obstacle> {
         match now {
             Dns::NotConfigured => return Ok(BTreeSet::new()),
             Dns::Failed(why) => return Err(why.clone().into()),
-            Dns::Arrived(_) => {}
+            Dns::Resolved(_) => {}
         }
         if self.answers.len() < DNS_ANSWERS {
             return Err(format!(
@@ -299,11 +318,11 @@ impl DnsMemory {
             )
             .into());
         }
-        let whole_and_lists_us = self
+        let complete_and_lists_us = self
             .answers
             .iter()
             .any(|a| a.len() < DNS_LIMIT && a.contains(&settings.address));
-        if whole_and_lists_us {
+        if complete_and_lists_us {
             return Ok(self.answers.iter().flatten().copied().collect());
         }
         if self.stable < settings.dns_settle {
@@ -329,7 +348,7 @@ impl ClaimWatch {
     fn observe(&mut self, settings: &Settings, step: Option<Duration>, store: &Observed<Store>) {
         let now = store
             .known()
-            .and_then(Store::undecided)
+            .and_then(Store::open_claim)
             .map(|(n, undecided)| (n, undecided.claim.token.clone(), undecided.lease));
         match (step, now) {
             (Some(step), Some(now)) if self.watched.as_ref() == Some(&now) => {
@@ -352,9 +371,9 @@ impl ClaimWatch {
 
 /// The timers that run while this peer may have been removed without its knowledge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct MembershipDoubt {
+pub struct SuspectedRemoval {
     /// How long the membership has been in doubt.
     pub lasted: Duration,
     /// How long a majority has continuously listed this peer.
-    pub listed: Duration,
+    pub in_raft_for: Duration,
 }

@@ -4,18 +4,22 @@ use crate::observation::{Observation, Probe};
 use crate::records::NodeState;
 
 /// Whether the two peer URIs agree on using TLS.
-pub fn alike(one: &str, other: &str) -> bool {
+pub fn agree_on_tls(one: &str, other: &str) -> bool {
     one.starts_with("https:") == other.starts_with("https:")
 }
 
 /// Returns the URI of a member that this peer could not communicate with. If two peers differ in their use of TLS, both
 /// must support mixed connections.
-pub fn unreachable_peer<'a>(seen: &'a Observation, ours: &str, mixes: bool) -> Option<&'a str> {
-    seen.peers.values().find_map(|probe| {
+pub fn unreachable_peer<'a>(
+    observation: &'a Observation,
+    ours: &str,
+    mixes: bool,
+) -> Option<&'a str> {
+    observation.peers.values().find_map(|probe| {
         let Probe::Task { report, .. } = probe else {
             return None;
         };
-        let reached = alike(&report.uri, ours) || (mixes && report.details.mixes_tls);
+        let reached = agree_on_tls(&report.uri, ours) || (mixes && report.details.mixes_tls);
         (report.state == NodeState::Member && !reached).then_some(report.uri.as_str())
     })
 }

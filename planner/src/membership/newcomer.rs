@@ -6,21 +6,25 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::ids::{GenerationId, TaskId};
 use crate::membership::evidence;
-use crate::membership::may_found::{self, ClaimRefusal};
-use crate::membership::memory::{FailedClaim, TaskMemory, count};
-use crate::observation::{Child, Observation, Probe};
+use crate::membership::may_bootstrap::{self, ClaimRefusal};
+use crate::membership::memory::{FailedClaim, MembershipState, count};
+use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{ClusterIdentity, Grant, GrantKind, NodeState};
-use crate::settings::{ELECTION, Settings};
+use crate::records::{Admission, AdmissionKind, ClusterIdentity, NodeState};
+use crate::settings::{ELECTION_TIME, Settings};
 
 /// Decides the next action of an empty task, whose disk does not belong to any generation yet.
-pub(crate) fn decide(settings: &Settings, memory: &mut TaskMemory, seen: &Observation) -> Decision {
-    match join_target(settings, seen, None) {
+pub(crate) fn decide(
+    settings: &Settings,
+    memory: &mut MembershipState,
+    observation: &Observation,
+) -> Decision {
+    match join_target(settings, observation, None) {
         JoinTarget::Conflict(alarm) => {
             Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
         }
-        JoinTarget::Join(formed) => join(memory, settings, seen, formed),
-        JoinTarget::Nobody => without_peers(settings, memory, seen),
+        JoinTarget::Join(formed) => join(memory, settings, observation, formed),
+        JoinTarget::NoMember => without_peers(settings, memory, observation),
     }
 }
 
@@ -29,7 +33,7 @@ pub(crate) enum JoinTarget<'a> {
     /// A generation with confirmed members and no conflicting evidence.
     Join(&'a ClusterIdentity),
     /// No confirmed member of the current generation is reachable.
-    Nobody,
+    NoMember,
     /// Confirmed members contradict each other or the store.
     Conflict(Alarm),
 }
@@ -38,17 +42,17 @@ pub(crate) enum JoinTarget<'a> {
 /// other generation qualifies.
 pub(crate) fn join_target<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     only: Option<&GenerationId>,
 ) -> JoinTarget<'a> {
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let best = match evidence::highest_generation(&confirmed) {
         Ok(Some(best)) => best,
-        Ok(None) => return JoinTarget::Nobody,
+        Ok(None) => return JoinTarget::NoMember,
         Err(what) => return JoinTarget::Conflict(Alarm::Contradiction(what.into())),
     };
-    if let Observed::Known(store) = &seen.store
-        && may_found::foreign_store(settings, store).is_none()
+    if let Observed::Known(store) = &observation.store
+        && may_bootstrap::foreign_store(settings, store).is_none()
     {
         // A wiped store has no identity, and live members take precedence over it (R2).
         if let Some(identity) = &store.identity
@@ -61,7 +65,7 @@ pub(crate) fn join_target<'a>(
         }
         if let Some(formed) = store.formed() {
             if formed.generation.number > best.generation.number {
-                return JoinTarget::Nobody;
+                return JoinTarget::NoMember;
             }
             if formed.generation.number == best.generation.number
                 && formed.generation != best.generation
@@ -74,27 +78,27 @@ pub(crate) fn join_target<'a>(
         }
     }
     if only.is_some_and(|only| *only != best.generation) {
-        return JoinTarget::Nobody;
+        return JoinTarget::NoMember;
     }
     JoinTarget::Join(best)
 }
 
 /// Starts Qdrant with a confirmed member of this generation as its bootstrap peer, using a different one on each retry.
 pub(crate) fn join(
-    memory: &mut TaskMemory,
+    memory: &mut MembershipState,
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if let Child::Backoff(why) = &seen.child {
-        return Decision::wait(Phase::Joining, Reason::Resting(why.clone()))
+    if let QdrantProcess::Backoff(why) = &observation.qdrant_process {
+        return Decision::wait(Phase::Joining, Reason::BackingOff(why.clone()))
             .state(NodeState::Joining);
     }
-    if let Err(why) = admitted(settings, seen, formed) {
+    if let Err(why) = admitted(settings, observation, formed) {
         return Decision::wait(Phase::Joining, why);
     }
-    let Some((via, uri, formed)) = member_to_join(memory, settings, seen, formed) else {
-        return Decision::wait(Phase::Joining, Reason::NobodyLeads).state(NodeState::Joining);
+    let Some((via, uri, formed)) = member_to_join(memory, settings, observation, formed) else {
+        return Decision::wait(Phase::Joining, Reason::NoLeader).state(NodeState::Joining);
     };
     let action = Action::StartJoiner { formed, via, uri };
     Decision::act(Phase::Joining, action, Reason::JoinThrough(via)).state(NodeState::Joining)
@@ -103,28 +107,28 @@ pub(crate) fn join(
 /// Picks the member to join through, rotating on each retry, and returns its address, URI and cluster identity.
 /// Returns `None` while waiting for an election.
 pub(crate) fn member_to_join(
-    memory: &mut TaskMemory,
+    memory: &mut MembershipState,
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Option<(IpAddr, String, ClusterIdentity)> {
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let (leaders, others): (Vec<_>, Vec<_>) = confirmed
         .iter()
         .filter(|(_, (_, other))| other.generation == formed.generation)
-        .partition(|(_, (report, _))| report.leads);
+        .partition(|(_, (report, _))| report.is_leader);
     // Without a leader a join blocks for ten seconds, so wait for an election first.
-    memory.leaderless = match leaders.is_empty() {
-        true => count(memory.leaderless, memory.step, ELECTION),
+    memory.leaderless_for = match leaders.is_empty() {
+        true => count(memory.leaderless_for, memory.timer_step, ELECTION_TIME),
         false => Duration::ZERO,
     };
-    let peers = match leaders.is_empty() && memory.leaderless >= ELECTION {
+    let peers = match leaders.is_empty() && memory.leaderless_for >= ELECTION_TIME {
         true => others,
         false => leaders,
     };
-    let turn = usize::from(memory.joins) % peers.len().max(1);
+    let turn = usize::from(memory.join_attempts) % peers.len().max(1);
     let (via, (report, formed)) = peers.get(turn)?;
-    memory.joins = (memory.joins + 1) % 64;
+    memory.join_attempts = (memory.join_attempts + 1) % 64;
     Some((**via, report.uri.clone(), (*formed).clone()))
 }
 
@@ -132,28 +136,31 @@ pub(crate) fn member_to_join(
 /// is no leader. No admission is needed until the cluster has reached its initial size.
 fn admitted(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Result<(), Reason> {
-    let confirmed = evidence::confirmed_members(settings, seen);
+    let confirmed = evidence::confirmed_members(settings, observation);
     let mut members: Vec<_> = confirmed
         .iter()
         .filter(|(_, (_, other))| other.generation == formed.generation)
         .collect();
-    if !members.iter().any(|(_, (_, formed))| formed.complete) {
+    if !members
+        .iter()
+        .any(|(_, (_, formed))| formed.reached_initial_size)
+    {
         return Ok(());
     }
-    if members.iter().any(|(_, (report, _))| report.leads) {
-        members.retain(|(_, (report, _))| report.leads);
+    if members.iter().any(|(_, (report, _))| report.is_leader) {
+        members.retain(|(_, (report, _))| report.is_leader);
     }
     let orders = members
         .iter()
-        .filter_map(|(address, _)| match seen.peers.get(*address) {
+        .filter_map(|(address, _)| match observation.peers.get(*address) {
             Some(Probe::Task { orders, .. }) => orders.as_ref(),
             _ => None,
         });
-    let grants: Vec<Option<&Grant>> = orders.map(|orders| orders.grant.as_ref()).collect();
-    let ours = |grant: &Grant| grant.kind == GrantKind::Join && grant.task == settings.task;
+    let grants: Vec<Option<&Admission>> = orders.map(|orders| orders.admission.as_ref()).collect();
+    let ours = |grant: &Admission| grant.kind == AdmissionKind::Join && grant.task == settings.task;
     match grants.first() {
         None => Err(Reason::OrdersUnknown),
         Some(_) if grants.iter().flatten().any(|grant| ours(grant)) => Ok(()),
@@ -165,35 +172,35 @@ fn admitted(
 /// generation.
 pub(crate) fn without_peers(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
 ) -> Decision {
-    let store = match &seen.store {
+    let store = match &observation.store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => {
             return Decision::wait(Phase::Waiting, Reason::StoreUnknown(why.clone()));
         }
     };
-    if let Some(alarm) = may_found::foreign_store(settings, store) {
+    if let Some(alarm) = may_bootstrap::foreign_store(settings, store) {
         return Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm);
     }
-    let alarm = unreadable_for_long(settings, memory, seen);
-    if let Some((number, claim)) = store.undecided() {
+    let alarm = unreadable_for_long(settings, memory, observation);
+    if let Some((number, claim)) = store.open_claim() {
         let mut decision = watch_claim(settings, memory, number, &claim.claim.task);
         decision.alarms.extend(alarm);
         return decision;
     }
-    if let Some((address, what)) = evidence::unreadable_peer(seen) {
+    if let Some((address, what)) = evidence::unreadable_peer(observation) {
         let reason = Reason::CannotRead(address, what.to_owned());
         let mut decision = Decision::wait(Phase::Waiting, reason);
         decision.alarms.extend(alarm);
         return decision;
     }
     let previous = store.formed().map(|formed| formed.generation.clone());
-    match may_found::may_found(settings, memory, seen, store, previous.as_ref()) {
+    match may_bootstrap::may_bootstrap(settings, memory, observation, store, previous.as_ref()) {
         Ok(_) if let Some(gave_up) = others_first(settings, memory) => {
-            let reason = Reason::OthersFirst(gave_up.why.clone());
-            Decision::wait(Phase::Waiting, reason).alarm(Alarm::FoundingFails(gave_up.why.clone()))
+            let reason = Reason::OthersHavePriority(gave_up.why.clone());
+            Decision::wait(Phase::Waiting, reason).alarm(Alarm::BootstrapFails(gave_up.why.clone()))
         }
         Ok(allowed) => {
             let action = Action::Claim {
@@ -201,8 +208,8 @@ pub(crate) fn without_peers(
                 previous,
                 mode: allowed.mode,
             };
-            let mut decision =
-                Decision::act(Phase::Founding, action, allowed.reason).state(NodeState::Claiming);
+            let mut decision = Decision::act(Phase::Bootstrapping, action, allowed.reason)
+                .state(NodeState::Claiming);
             decision.alarms.extend(allowed.alarm);
             decision
         }
@@ -226,22 +233,27 @@ pub(crate) fn without_peers(
 /// starts or stops.
 pub(crate) fn unreadable_for_long(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
 ) -> Option<Alarm> {
-    let (address, what) = evidence::unreadable_peer(seen)?;
+    let (address, what) = evidence::unreadable_peer(observation)?;
     (memory.unreadable >= settings.claim_timeout)
         .then(|| Alarm::Unreadable(format!("{address}: {what}")))
 }
 
 /// Returns this task's failed claim while it is backing off to let other tasks try.
-fn others_first<'a>(settings: &Settings, memory: &'a TaskMemory) -> Option<&'a FailedClaim> {
-    let gave_up = memory.gave_up.as_ref()?;
+fn others_first<'a>(settings: &Settings, memory: &'a MembershipState) -> Option<&'a FailedClaim> {
+    let gave_up = memory.last_failed_claim.as_ref()?;
     (gave_up.since < settings.claim_timeout).then_some(gave_up)
 }
 
 /// Waits for an active claimant, and abandons the claim of one that has stopped renewing its lease (R5).
-fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &TaskId) -> Decision {
+fn watch_claim(
+    settings: &Settings,
+    memory: &MembershipState,
+    number: u64,
+    task: &TaskId,
+) -> Decision {
     // Abandoning the claim is safe regardless of which generation it follows, because it was never formed and so has
     // served no clients.
     if memory.claim.expired(settings) {
@@ -252,8 +264,11 @@ fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &Tas
         return Decision::act(
             Phase::Waiting,
             Action::Abandon { number, why },
-            Reason::FounderSilent(task.clone(), number),
+            Reason::BootstrapperUnreachable(task.clone(), number),
         );
     }
-    Decision::wait(Phase::Waiting, Reason::FounderAtWork(task.clone(), number))
+    Decision::wait(
+        Phase::Waiting,
+        Reason::BootstrapInProgress(task.clone(), number),
+    )
 }

@@ -8,9 +8,9 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::ids::PeerId;
 use crate::membership::fence::{fence, leave};
-use crate::membership::memory::{MustNotRun, TaskMemory, count};
+use crate::membership::memory::{MembershipState, MustNotRun, count};
 use crate::membership::{evidence, quarantine};
-use crate::observation::{Child, Observation, Probe};
+use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeReport, NodeState};
 use crate::settings::Settings;
@@ -21,23 +21,35 @@ const STOPS: u8 = 2;
 /// Stops Qdrant if this peer was removed or its consensus is broken. Returns `None` if it may keep running.
 pub(crate) fn stop_removed_peer(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if memory.verdict.is_none() {
-        memory.verdict = majority_does_not_list_us(settings, memory, seen, label);
+    if memory.must_not_run.is_none() {
+        memory.must_not_run = majority_does_not_list_us(settings, memory, observation, label);
     }
     // A running Qdrant overwrites a corrupt Raft state file, but a Qdrant that starts with one fails or bootstraps its
     // own cluster.
-    if memory.verdict.is_none() && !matches!(seen.child, Child::Running(_)) {
-        memory.verdict = seen.disk.raft_damage.clone().map(MustNotRun::Stopped);
+    if memory.must_not_run.is_none()
+        && !matches!(observation.qdrant_process, QdrantProcess::Running(_))
+    {
+        memory.must_not_run = observation
+            .disk
+            .raft_damage
+            .clone()
+            .map(MustNotRun::Stopped);
     }
-    let stopped = consensus_stopped(settings, memory, seen);
-    match &memory.verdict {
-        Some(MustNotRun::Removed(why)) => Some(leave_after_removal(settings, seen, label, why)),
-        Some(MustNotRun::Stopped(why)) => Some(leave_broken_consensus(settings, seen, label, why)),
-        Some(MustNotRun::Broken(what)) => Some(fence(seen, Alarm::BrokenChain(what.clone()))),
+    let stopped = consensus_stopped(settings, memory, observation);
+    match &memory.must_not_run {
+        Some(MustNotRun::Removed(why)) => {
+            Some(leave_after_removal(settings, observation, label, why))
+        }
+        Some(MustNotRun::Stopped(why)) => {
+            Some(leave_broken_consensus(settings, observation, label, why))
+        }
+        Some(MustNotRun::Broken(what)) => {
+            Some(fence(observation, Alarm::BrokenChain(what.clone())))
+        }
         None => stopped,
     }
 }
@@ -46,14 +58,14 @@ pub(crate) fn stop_removed_peer(
 /// not list the peer yet.
 pub(crate) fn stop_rejoining_peer(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let stopped = consensus_stopped(settings, memory, seen);
-    match &memory.verdict {
+    let stopped = consensus_stopped(settings, memory, observation);
+    match &memory.must_not_run {
         Some(MustNotRun::Removed(why) | MustNotRun::Stopped(why)) => {
-            Some(leave_broken_consensus(settings, seen, label, why))
+            Some(leave_broken_consensus(settings, observation, label, why))
         }
         _ => stopped,
     }
@@ -62,29 +74,29 @@ pub(crate) fn stop_rejoining_peer(
 /// Stops this peer's Qdrant. Once the cluster no longer needs its data, the task starts over as an empty node.
 fn leave_cluster(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     why: &str,
 ) -> Decision {
     let reason = Reason::Removed(why.to_owned());
-    let stopped = !matches!(seen.child, Child::Running(_));
-    match evidence::complete_without_us(&settings.service, seen, label) {
-        Some(leader) if stopped && seen.disk.collections => {
+    let stopped = !matches!(observation.qdrant_process, QdrantProcess::Running(_));
+    match evidence::is_replicated_without_us(&settings.service, observation, label) {
+        Some(leader) if stopped && observation.disk.collections => {
             let action = Action::Quarantine(QuarantineReason::Removed { leader });
             Decision::act(Phase::Fenced, action, reason).state(NodeState::HoldsData)
         }
-        _ => leave(seen, reason),
+        _ => leave(observation, reason),
     }
 }
 
 /// Stops a peer whose removal is proven, and raises an alarm while it waits with its data.
 fn leave_after_removal(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     why: &str,
 ) -> Decision {
-    let decision = leave_cluster(settings, seen, label, why);
+    let decision = leave_cluster(settings, observation, label, why);
     match decision.action {
         Action::Wait => decision.alarm(Alarm::RemovedWithData),
         _ => decision,
@@ -95,15 +107,21 @@ fn leave_after_removal(
 /// so only the controller can tell whether its shards have other replicas.
 fn leave_broken_consensus(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     why: &str,
 ) -> Decision {
-    let decision = leave_cluster(settings, seen, label, why);
+    let decision = leave_cluster(settings, observation, label, why);
     match decision.action {
         Action::Quarantine(_) => decision,
-        _ if !seen.disk.collections => decision,
-        _ => quarantine::quarantine_or_ask(settings, seen, label, why.to_owned(), decision),
+        _ if !observation.disk.collections => decision,
+        _ => quarantine::quarantine_or_request_permission(
+            settings,
+            observation,
+            label,
+            why.to_owned(),
+            decision,
+        ),
     }
 }
 
@@ -111,92 +129,110 @@ fn leave_broken_consensus(
 /// fix. A second consecutive stop is treated as permanent.
 fn consensus_stopped(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
 ) -> Option<Decision> {
-    let Child::Running(Observed::Known(qdrant)) = &seen.child else {
+    let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
         return None;
     };
     if !qdrant.consensus_stopped {
-        memory.calm = match qdrant.has_leader && qdrant.is_voter {
-            true => count(memory.calm, memory.step, settings.loss_timeout),
+        memory.consensus_stable_for = match qdrant.has_leader && qdrant.is_voter {
+            true => count(
+                memory.consensus_stable_for,
+                memory.timer_step,
+                settings.loss_timeout,
+            ),
             false => Duration::ZERO,
         };
-        if memory.calm >= settings.loss_timeout {
+        if memory.consensus_stable_for >= settings.loss_timeout {
             memory.consensus_stops = 0;
         }
         return None;
     }
-    memory.calm = Duration::ZERO;
+    memory.consensus_stable_for = Duration::ZERO;
     memory.consensus_stops = memory.consensus_stops.saturating_add(1).min(STOPS);
-    if memory.consensus_stops >= STOPS && memory.verdict.is_none() {
+    if memory.consensus_stops >= STOPS && memory.must_not_run.is_none() {
         let why = "its consensus thread has stopped".to_owned();
-        memory.verdict = Some(MustNotRun::Stopped(why));
+        memory.must_not_run = Some(MustNotRun::Stopped(why));
     }
-    Some(leave(seen, Reason::ConsensusStopped))
+    Some(leave(observation, Reason::ConsensusStopped))
 }
 
 /// Concludes that this peer was removed if a majority of the members has not listed it for long enough.
 fn majority_does_not_list_us(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<MustNotRun> {
     // A peer has its id before it is admitted, and joining can block for ten seconds, so check only after the join.
-    let us = seen.disk.peer_id.filter(|_| seen.disk.joined)?;
-    let listings = listing_reports(settings, seen, label, us);
+    let us = observation
+        .disk
+        .peer_id
+        .filter(|_| observation.disk.joined)?;
+    let listings = listing_reports(settings, observation, label, us);
     if !listings.majority_excludes_us() {
         // Unreachable members do not count as listing this peer.
-        memory.listed |= !listings.with.is_empty();
-        memory.unlisted = Duration::ZERO;
+        memory.was_in_raft |= !listings.listing_us.is_empty();
+        memory.missing_from_raft_for = Duration::ZERO;
         return None;
     }
     // A node report can be as old as its sender's longest iteration. A new peer gets a longer grace period, because the
     // reports may predate its join.
-    let grace_period = if memory.was_listed(seen) {
+    let grace_period = if memory.was_listed(observation) {
         settings.heartbeat * 2
     } else {
-        settings.gap * 2
+        settings.max_iteration_gap * 2
     };
-    memory.unlisted = count(memory.unlisted, memory.step, grace_period);
-    (memory.unlisted >= grace_period).then(|| {
-        let others = listings.without.len();
+    memory.missing_from_raft_for = count(
+        memory.missing_from_raft_for,
+        memory.timer_step,
+        grace_period,
+    );
+    (memory.missing_from_raft_for >= grace_period).then(|| {
+        let others = listings.not_listing_us.len();
         MustNotRun::Removed(format!("{others} reachable members do not list peer {us}"))
     })
 }
 
 /// The reports of this generation's reachable members, split by whether their Raft configuration includes this peer.
 pub(crate) struct ListingReports<'a> {
-    pub(crate) with: Vec<&'a NodeReport>,
-    pub(crate) without: Vec<&'a NodeReport>,
+    pub(crate) listing_us: Vec<&'a NodeReport>,
+    pub(crate) not_listing_us: Vec<&'a NodeReport>,
 }
 
 impl ListingReports<'_> {
     /// Whether the members that do not list this peer form a majority of their own Raft configuration.
     pub(crate) fn majority_excludes_us(&self) -> bool {
-        let voters = self.without.iter().map(|report| report.peers.len()).max();
-        let majority = voters.is_some_and(|voters| self.without.len() * 2 > voters);
-        majority && self.without.len() > self.with.len()
+        let voters = self
+            .not_listing_us
+            .iter()
+            .map(|report| report.peers.len())
+            .max();
+        let majority = voters.is_some_and(|voters| self.not_listing_us.len() * 2 > voters);
+        majority && self.not_listing_us.len() > self.listing_us.len()
     }
 }
 
 pub(crate) fn listing_reports<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     label: &DataLabel,
     us: PeerId,
 ) -> ListingReports<'a> {
-    let reports = seen.peers.values().filter_map(|probe| match probe {
+    let reports = observation.peers.values().filter_map(|probe| match probe {
         Probe::Task { report, .. } => Some(report.as_ref()),
         _ => None,
     });
-    let (with, without) = reports
+    let (listing_us, not_listing_us) = reports
         .filter(|report| {
             report.service == settings.service
                 && report.generation.as_ref() == Some(&label.generation)
                 && !report.peers.is_empty()
         })
         .partition(|report| report.peers.contains(&us));
-    ListingReports { with, without }
+    ListingReports {
+        listing_us,
+        not_listing_us,
+    }
 }

@@ -5,48 +5,48 @@
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::membership::evidence;
-use crate::observation::{Child, Observation, Probe};
-use crate::records::{DataLabel, Grant, NodeState};
+use crate::observation::{Observation, Probe, QdrantProcess};
+use crate::records::{Admission, DataLabel, NodeState};
 use crate::settings::Settings;
 
 /// Quarantines the data if the controller permits it. If not, returns the decision `otherwise` with a request for
 /// permission and an alarm added.
-pub(crate) fn quarantine_or_ask(
+pub(crate) fn quarantine_or_request_permission(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
     why: String,
     otherwise: Decision,
 ) -> Decision {
     let permitted =
-        evidence::quarantine_permitted_by(&settings.service, &settings.task, seen, label);
+        evidence::quarantine_permitted_by(&settings.service, &settings.task, observation, label);
     if let Some(leader) = permitted
-        && !matches!(seen.child, Child::Running(_))
-        && seen.disk.collections
+        && !matches!(observation.qdrant_process, QdrantProcess::Running(_))
+        && observation.disk.collections
     {
         let action = Action::Quarantine(QuarantineReason::Permitted { leader });
         let decision = Decision::act(Phase::Fenced, action, Reason::QuarantinePermitted);
-        return ask_for_permission(decision, why);
+        return request_admission(decision, why);
     }
-    let reason = Reason::QuarantineNotPermitted(why.clone(), current_permission(seen));
+    let reason = Reason::QuarantineNotPermitted(why.clone(), current_permission(observation));
     let decision = Decision {
         reason,
         ..otherwise
     };
-    ask_for_permission(decision, why.clone()).alarm(Alarm::CannotRun(why))
+    request_admission(decision, why.clone()).alarm(Alarm::CannotRun(why))
 }
 
 /// Requests permission to quarantine the data. The request must be repeated, because the controller revokes a
 /// permission that is no longer requested.
-fn ask_for_permission(mut decision: Decision, why: String) -> Decision {
+fn request_admission(mut decision: Decision, why: String) -> Decision {
     decision.recovery.cannot_run = Some(why);
     decision.state(NodeState::HoldsData)
 }
 
 /// The permission that the controller has currently granted to any task, according to any reachable peer.
-fn current_permission(seen: &Observation) -> Option<Grant> {
-    seen.peers.values().find_map(|probe| match probe {
-        Probe::Task { orders, .. } => orders.as_ref()?.grant.clone(),
+fn current_permission(observation: &Observation) -> Option<Admission> {
+    observation.peers.values().find_map(|probe| match probe {
+        Probe::Task { orders, .. } => orders.as_ref()?.admission.clone(),
         _ => None,
     })
 }

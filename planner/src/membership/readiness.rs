@@ -1,10 +1,10 @@
 //! Decides whether the load balancer may send traffic to this task, which is what `/readyz` reports.
 
 use crate::decision::{Action, Decision, NotReady};
-use crate::membership::memory::TaskMemory;
-use crate::observation::{Child, Observation, Qdrant};
+use crate::membership::memory::MembershipState;
+use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{DataLabel, GrantKind};
+use crate::records::{AdmissionKind, DataLabel};
 use crate::settings::Settings;
 use crate::shutdown::hand_over;
 
@@ -17,11 +17,11 @@ pub(crate) fn is_ready(
     qdrant: &Qdrant,
     members: usize,
 ) -> Result<(), NotReady> {
-    let complete = matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity)) if cluster_identity.complete);
+    let complete = matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity)) if cluster_identity.reached_initial_size);
     if !complete {
         return Err(NotReady::Forming {
             members,
-            wanted: settings.ready_peers,
+            desired: settings.ready_peers,
         });
     }
     // The restore would overwrite anything that clients wrote before it finished.
@@ -37,9 +37,9 @@ pub(crate) fn is_ready(
     let grant = qdrant
         .orders
         .known()
-        .and_then(|orders| orders.grant.as_ref());
-    let ours =
-        grant.is_some_and(|grant| grant.kind == GrantKind::Serve && grant.task == settings.task);
+        .and_then(|orders| orders.admission.as_ref());
+    let ours = grant
+        .is_some_and(|grant| grant.kind == AdmissionKind::Serve && grant.task == settings.task);
     if !early && !ours {
         return Err(NotReady::NotAdmitted(grant.cloned()));
     }
@@ -49,45 +49,53 @@ pub(crate) fn is_ready(
 /// Keeps a task ready once it has become ready, unless a restore is running or its Qdrant is hung and replaceable.
 pub(crate) fn keep_ready(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     decision: &mut Decision,
 ) {
     // The task stays ready through restarts and fencing as long as its disk holds data. If the load balancer reported
     // it as unhealthy, ECS could stop it and delete the disk. `HealthMemory::refuses_traffic` is the exception.
-    memory.ready |= seen.disk.served && !memory.anew;
+    memory.ready |= observation.disk.was_ready && !memory.needs_readmission;
     if memory.ready {
-        decision.ready = match restoring(seen, &decision.action) {
+        decision.ready = match restoring(observation, &decision.action) {
             true => Err(NotReady::Restoring),
-            false if may_be_unready(settings, seen) => Err(NotReady::Hangs),
+            false if may_be_unready(settings, observation) => Err(NotReady::QdrantHung),
             false => Ok(()),
         };
     }
 }
 
 /// Whether the local Qdrant is unresponsive and the leader confirms that replacing this task loses no data.
-fn may_be_unready(settings: &Settings, seen: &Observation) -> bool {
-    let hangs = matches!(seen.child, Child::Running(Observed::Unknown(_)));
-    let mut members = hand_over::other_members(settings, seen);
+fn may_be_unready(settings: &Settings, observation: &Observation) -> bool {
+    let hangs = matches!(
+        observation.qdrant_process,
+        QdrantProcess::Running(Observed::Unknown(_))
+    );
+    let mut members = hand_over::other_members(settings, observation);
     hangs
-        && members
-            .any(|report| report.leads && report.details.unready.as_ref() == Some(&settings.task))
+        && members.any(|report| {
+            report.is_leader && report.details.task_allowed_unready.as_ref() == Some(&settings.task)
+        })
 }
 
 /// Whether the current generation, or the one being joined, has an unfinished restore. A task with quarantined data
 /// may still be ready from earlier, and would accept writes that the restore overwrites. Preventing that matters more
 /// than the risk that ECS stops the task.
-fn restoring(seen: &Observation, action: &Action) -> bool {
+fn restoring(observation: &Observation, action: &Action) -> bool {
     if let Action::StartJoiner { formed, .. } = action {
         return formed.restore;
     }
-    let restore = seen.disk.label.as_ref().is_some_and(|label| label.restore);
-    let finished = matches!(&seen.child, Child::Running(Observed::Known(qdrant))
+    let restore = observation
+        .disk
+        .label
+        .as_ref()
+        .is_some_and(|label| label.restore);
+    let finished = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant))
         if restore_is_finished(qdrant));
     restore && !finished
 }
 
 /// Whether the cluster metadata records the restore as finished. A failed read counts as unfinished.
 pub(crate) fn restore_is_finished(qdrant: &Qdrant) -> bool {
-    qdrant.restored == Observed::Known(true)
+    qdrant.is_restore_finished == Observed::Known(true)
 }

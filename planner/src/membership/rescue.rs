@@ -15,9 +15,9 @@ use crate::settings::Settings;
 
 /// Whether restarts have not made Qdrant serve. `hangs_on_cause` means that it has been unresponsive for long, in the
 /// same work as before its last exit.
-pub fn is_failing(seen: &Observation, decision: &Decision, hangs_on_cause: bool) -> bool {
+pub fn is_failing(observation: &Observation, decision: &Decision, hangs_on_cause: bool) -> bool {
     let cannot_run = |alarm: &Alarm| matches!(alarm, Alarm::CannotRun(_));
-    hangs_on_cause || seen.crash_loop.is_some() || decision.alarms.iter().any(cannot_run)
+    hangs_on_cause || observation.crash_loop.is_some() || decision.alarms.iter().any(cannot_run)
 }
 
 /// Whether this task's state is a reason for the remedy.
@@ -33,7 +33,9 @@ fn calls_for(remedy: &Remedy, task: &NodeReport) -> bool {
             rescue.failing && rescue.cause.as_ref().is_some_and(is_loading)
         }
         Remedy::SkipEntry(id) => rescue.failing && exited_on(*id, task),
-        Remedy::Release(id) => task.task == *id && task.details.recovery.rests_for.is_some(),
+        Remedy::Release(id) => {
+            task.task == *id && task.details.recovery.stopped_for_claim.is_some()
+        }
     }
 }
 
@@ -48,7 +50,11 @@ fn applies_to(remedy: &Remedy, task: &NodeReport) -> bool {
     let will_fail = match remedy {
         Remedy::SetAside(name) => cause.is_some_and(|it| it.collection.as_ref() == Some(name)),
         Remedy::SkipEntry(id) => {
-            exited_on(*id, task) || task.details.commit.is_some_and(|commit| commit < id.index)
+            exited_on(*id, task)
+                || task
+                    .details
+                    .commit_index
+                    .is_some_and(|commit| commit < id.index)
         }
         Remedy::Load(_) | Remedy::Quarantine(_) | Remedy::Release(_) => false,
     };
@@ -57,7 +63,7 @@ fn applies_to(remedy: &Remedy, task: &NodeReport) -> bool {
 
 fn is_target(remedy: &Remedy, task: &NodeReport, tasks: &[&NodeReport]) -> bool {
     let has_survived = |other: &&NodeReport| {
-        other.generation == task.generation && other.serves && !applies_to(remedy, other)
+        other.generation == task.generation && other.is_serving && !applies_to(remedy, other)
     };
     match remedy {
         // If one task has survived the entry, so may those that have not reached it yet.
@@ -67,8 +73,8 @@ fn is_target(remedy: &Remedy, task: &NodeReport, tasks: &[&NodeReport]) -> bool 
 }
 
 /// Whether the task that has received an order is still one of its [`targets`], by its own observation.
-pub fn may_apply(remedy: &Remedy, own: &NodeReport, seen: &Observation) -> bool {
-    is_target(remedy, own, &Vec::from_iter(node_reports(seen)))
+pub fn may_apply(remedy: &Remedy, own: &NodeReport, observation: &Observation) -> bool {
+    is_target(remedy, own, &Vec::from_iter(node_reports(observation)))
 }
 
 /// Selects the tasks that get an order. Refuses it unless the state of some task calls for it.
@@ -120,13 +126,18 @@ pub fn may_quarantine_collection(
 ///
 /// A claim that the store has lost cannot be formed any more, but it may have been formed before. No task may show a
 /// sign of that. Only the operator can know that none runs out of sight, so this is never automatic.
-pub fn may_release(settings: &Settings, seen: &Observation) -> Result<(), Refused> {
+pub fn may_release(settings: &Settings, observation: &Observation) -> Result<(), Refused> {
     let refuse = |why: String| Err(Refused(why));
-    let Some(held) = seen.disk.label.as_ref().and_then(|it| it.held.as_ref()) else {
+    let Some(held) = observation
+        .disk
+        .label
+        .as_ref()
+        .and_then(|it| it.stopped_for_claim.as_ref())
+    else {
         return refuse("it is not waiting for a quorum recovery".to_owned());
     };
     let number = held.claim.number;
-    let store = match &seen.store {
+    let store = match &observation.store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
@@ -138,22 +149,22 @@ pub fn may_release(settings: &Settings, seen: &Observation) -> Result<(), Refuse
     let is_newer = |of: &Option<GenerationId>| of.as_ref().is_some_and(|it| it.number >= number);
     let recorded = store.members.iter();
     let mut recorded = recorded.filter_map(|(task, it)| is_newer(&it.generation).then_some(task));
-    let running = node_reports(seen).find(|report| {
+    let running = node_reports(observation).find(|report| {
         let recovery = &report.details.recovery;
-        is_newer(&report.generation) || recovery.claims.is_some() || recovery.begun
+        is_newer(&report.generation) || recovery.open_claim.is_some() || recovery.raft_was_reset
     });
     if let Some(task) = running.map(|it| &it.task).or_else(|| recorded.next()) {
         return refuse(format!("task {task} runs or claims generation {number}"));
     }
-    let Dns::Arrived(listed) = &seen.dns else {
+    let Dns::Resolved(listed) = &observation.dns else {
         return refuse("DNS does not say which tasks exist".to_owned());
     };
-    let alive = seen
+    let alive = observation
         .peers
         .iter()
         .filter(|(_, it)| **it != Probe::Unreachable);
     let unknown = listed.iter().chain(alive.map(|(at, _)| at)).find(|at| {
-        **at != settings.address && !matches!(seen.peers.get(at), Some(Probe::Task { .. }))
+        **at != settings.address && !matches!(observation.peers.get(at), Some(Probe::Task { .. }))
     });
     match unknown {
         Some(at) => refuse(format!(

@@ -19,7 +19,7 @@ use crate::observed::Observed;
 use crate::records::{ClusterIdentity, MemberRecord};
 
 /// A dead task's heartbeat record is kept for this many loss timeouts after its last heartbeat.
-pub const PATIENCE: u32 = 4;
+pub const GRACE_PERIOD: u32 = 4;
 
 /// Tracks how long each heartbeat record has been unchanged, on the controller's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl HeartbeatWatch {
     }
 
     /// Returns up to `few` heartbeat records that have been unchanged for at least `min_age`, oldest first.
-    pub fn still_for(
+    pub fn unchanged_for(
         &self,
         min_age: Duration,
         few: usize,
@@ -71,18 +71,17 @@ impl HeartbeatWatch {
 pub struct RemovalEvidence<'a> {
     /// The task's heartbeat record that was observed to stay unchanged.
     pub record: &'a MemberRecord,
-    /// How long the record has been unchanged.
-    pub still: Duration,
+    pub unchanged_for: Duration,
     /// A fresh read of the store.
     pub store: &'a Observed<Store>,
     /// The cluster identity in the local cluster metadata.
     pub cluster_identity: &'a Observed<Option<ClusterIdentity>>,
     /// The peers in the local Raft configuration, known only while this node is the leader.
-    pub listed: &'a Observed<BTreeSet<PeerId>>,
+    pub raft_peers: &'a Observed<BTreeSet<PeerId>>,
     /// Whether a probe write committed in this iteration.
-    pub commits: &'a Observed<bool>,
+    pub can_commit: &'a Observed<bool>,
     /// The result of probing the task's address.
-    pub there: &'a Probe,
+    pub probe: &'a Probe,
 }
 
 /// Checks that the heartbeat record of `task` may be removed from the store.
@@ -91,7 +90,7 @@ pub fn may_remove_record(
     task: &TaskId,
     seen: RemovalEvidence<'_>,
 ) -> Result<(), Refused> {
-    is_gone(loss_timeout.saturating_mul(PATIENCE), task, seen)
+    is_gone(loss_timeout.saturating_mul(GRACE_PERIOD), task, seen)
 }
 
 /// Checks that the task may be stopped through ECS, which deletes its disk. `losses` are the shards recorded as lost.
@@ -126,7 +125,7 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         }
     }
     let refuse = |why: String| Err(Refused(why));
-    if !*known("whether Raft is committing entries", seen.commits)? {
+    if !*known("whether Raft is committing entries", seen.can_commit)? {
         return refuse("Raft is not committing entries".to_owned());
     }
     let Some(cluster_identity) = known("the current generation", seen.cluster_identity)? else {
@@ -155,14 +154,14 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
     {
         return refuse("it belongs to a newer generation".to_owned());
     }
-    if seen.still < silence {
+    if seen.unchanged_for < silence {
         return refuse("it has not been unreachable for long enough".to_owned());
     }
-    let listed = known("the list of Raft peers", seen.listed)?;
+    let listed = known("the list of Raft peers", seen.raft_peers)?;
     if let Some(peer) = seen.record.peer_id.filter(|peer| listed.contains(peer)) {
         return refuse(format!("it is still peer {peer}"));
     }
-    match seen.there {
+    match seen.probe {
         Probe::Unreachable => Ok(()),
         Probe::Task { report, .. } if report.task == *task => refuse("it is reachable".to_owned()),
         Probe::Task { .. } => Ok(()),

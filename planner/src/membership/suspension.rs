@@ -11,7 +11,7 @@
 
 use core::time::Duration;
 
-use crate::membership::memory::{TaskMemory, count};
+use crate::membership::memory::{MembershipState, count};
 use crate::membership::own_removal::{ListingReports, listing_reports};
 use crate::observation::Observation;
 use crate::records::DataLabel;
@@ -20,42 +20,47 @@ use crate::settings::Settings;
 /// Whether this member's Qdrant must be suspended in this iteration.
 pub(crate) fn must_suspend(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> bool {
     // A peer that never joined cannot have been removed.
-    let Some(us) = seen.disk.peer_id.filter(|_| seen.disk.joined) else {
-        memory.doubt = None;
+    let Some(us) = observation.disk.peer_id.filter(|_| observation.disk.joined) else {
+        memory.suspected_removal = None;
         return false;
     };
-    let listings = listing_reports(settings, seen, label, us);
-    if listings.majority_excludes_us() && memory.was_listed(seen) {
-        memory.doubt.get_or_insert_default();
+    let listings = listing_reports(settings, observation, label, us);
+    if listings.majority_excludes_us() && memory.was_listed(observation) {
+        memory.suspected_removal.get_or_insert_default();
     }
-    let step = memory.step;
-    let Some(doubt) = &mut memory.doubt else {
+    let step = memory.timer_step;
+    let Some(doubt) = &mut memory.suspected_removal else {
         return false;
     };
     doubt.lasted = count(doubt.lasted, step, settings.loss_timeout);
     // A node report can be one heartbeat old and predate the removal, so this peer must stay listed for that long.
-    doubt.listed = match lists_us(&listings, seen) {
-        true => count(doubt.listed, step, settings.heartbeat),
+    doubt.in_raft_for = match lists_us(&listings, observation) {
+        true => count(doubt.in_raft_for, step, settings.heartbeat),
         false => Duration::ZERO,
     };
     // Without a reachable majority, the peer cannot confirm its membership. That indicates a quorum loss, and quorum
     // recovery needs the surviving peers running (R8).
-    let unresolvable = listings.without.is_empty() && doubt.lasted >= settings.loss_timeout;
-    if doubt.listed >= settings.heartbeat || unresolvable {
-        memory.doubt = None;
+    let unresolvable = listings.not_listing_us.is_empty() && doubt.lasted >= settings.loss_timeout;
+    if doubt.in_raft_for >= settings.heartbeat || unresolvable {
+        memory.suspected_removal = None;
     }
-    memory.doubt.is_some()
+    memory.suspected_removal.is_some()
 }
 
 /// Whether this peer and the members that list it form a majority of their Raft peers, or this is the only voter.
-fn lists_us(listings: &ListingReports<'_>, seen: &Observation) -> bool {
-    match listings.with.iter().map(|report| report.peers.len()).max() {
-        Some(listed) => (1 + listings.with.len()) * 2 > listed,
-        None => listings.without.is_empty() && seen.disk.voters.len() <= 1,
+fn lists_us(listings: &ListingReports<'_>, observation: &Observation) -> bool {
+    match listings
+        .listing_us
+        .iter()
+        .map(|report| report.peers.len())
+        .max()
+    {
+        Some(listed) => (1 + listings.listing_us.len()) * 2 > listed,
+        None => listings.not_listing_us.is_empty() && observation.disk.voters.len() <= 1,
     }
 }

@@ -35,12 +35,14 @@ pub const REPOSITORY_FORMAT: u32 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupOrigin {
-    /// A scheduled backup.
-    Clock,
+    #[serde(rename = "clock")]
+    Scheduled,
     /// A manual backup. Retention never deletes it.
-    Hand,
+    #[serde(rename = "hand")]
+    Manual,
     /// The final backup, made at shutdown.
-    Stop,
+    #[serde(rename = "stop")]
+    Final,
 }
 
 /// Identifies the request for a manual backup. It is stored in the backup, so that after a failover the new
@@ -94,7 +96,8 @@ pub struct BackupPlan {
     pub origin: BackupOrigin,
     /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<Requester>,
+    #[serde(rename = "asked")]
+    pub requester: Option<Requester>,
     /// Which collections the backup covers.
     pub scope: BackupScope,
     /// The cluster and versions that the data comes from.
@@ -106,7 +109,8 @@ pub struct BackupPlan {
     /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
     /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub deleted: BTreeMap<CollectionName, BackupId>,
+    #[serde(rename = "deleted")]
+    pub deleted_collections: BTreeMap<CollectionName, BackupId>,
 }
 
 /// A collection in a plan.
@@ -120,7 +124,7 @@ pub struct PlannedCollection {
     /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
     /// The source replica of each shard.
-    pub shards: BTreeMap<ShardId, Holder>,
+    pub shards: BTreeMap<ShardId, SourceNode>,
     /// The shards that cannot be backed up (or the whole collection), each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
@@ -129,7 +133,7 @@ pub struct PlannedCollection {
 /// The node that backs up a shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Holder {
+pub struct SourceNode {
     /// The peer that holds the source replica.
     pub peer: PeerId,
     /// The task that runs the peer.
@@ -150,11 +154,13 @@ pub struct CollectionDescription {
     pub sharding: Sharding,
     /// The shard key of every shard, with custom sharding.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub keys: BTreeMap<ShardId, ShardKey>,
+    #[serde(rename = "keys")]
+    pub shard_keys: BTreeMap<ShardId, ShardKey>,
     /// The number of shards.
     pub shards: u32,
     /// The replication factor.
-    pub copies: u32,
+    #[serde(rename = "copies")]
+    pub replicas: u32,
 }
 
 /// How points are assigned to shards.
@@ -174,7 +180,8 @@ pub enum ShardKey {
     /// A numeric key.
     Number(u64),
     /// A string key.
-    Word(String),
+    #[serde(rename = "Word")]
+    Text(String),
 }
 
 /// `parts/c<index>-s<shard>-<peer>.json`: the result of backing up one shard. Written once the snapshot is durable or
@@ -196,7 +203,7 @@ pub struct PartRecord {
     /// The shard that was backed up.
     pub shard: ShardId,
     /// The node that holds the source replica.
-    pub holder: Holder,
+    pub holder: SourceNode,
     /// Whether the snapshot was stored.
     pub outcome: PartOutcome,
 }
@@ -210,7 +217,8 @@ pub struct PartRecord {
 )]
 pub enum PartOutcome {
     /// The snapshot is durable and was read back in full.
-    Taken(StoredFile),
+    #[serde(rename = "taken")]
+    Stored(StoredFile),
     /// No snapshot was stored. Holds the error message.
     Failed(String),
 }
@@ -237,10 +245,12 @@ pub struct StoredFile {
     /// When the snapshot became durable.
     pub ended: Utc,
     /// The replica's point count just before the snapshot.
-    pub before: PointCount,
+    #[serde(rename = "before")]
+    pub points_before: PointCount,
     /// The replica's point count just after the snapshot. Unless points were deleted in the meantime, the snapshot's
     /// own count is between `before` and `after`.
-    pub after: PointCount,
+    #[serde(rename = "after")]
+    pub points_after: PointCount,
     /// Sample points, to compare with a shard restored from the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub samples: Option<Samples>,
@@ -269,7 +279,8 @@ pub struct BackupManifest {
     pub origin: BackupOrigin,
     /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<Requester>,
+    #[serde(rename = "asked")]
+    pub requester: Option<Requester>,
     /// Which collections the backup covers.
     pub scope: BackupScope,
     /// The cluster and versions that the data comes from. It names the controller that finished the backup.
@@ -283,7 +294,8 @@ pub struct BackupManifest {
     /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
     /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub deleted: BTreeMap<CollectionName, BackupId>,
+    #[serde(rename = "deleted")]
+    pub deleted_collections: BTreeMap<CollectionName, BackupId>,
 }
 
 impl BackupManifest {
@@ -346,18 +358,20 @@ pub struct FileEntry {
     /// When the snapshot became durable.
     pub ended: Utc,
     /// The replica's point count just before the snapshot.
-    pub before: PointCount,
+    #[serde(rename = "before")]
+    pub points_before: PointCount,
     /// The replica's point count just after the snapshot.
-    pub after: PointCount,
+    #[serde(rename = "after")]
+    pub points_after: PointCount,
 }
 
 /// Above this many points, a shard's point count is estimated, because an exact count collects all ids in memory.
-pub const EXACT_LIMIT: u64 = 1_000_000;
+pub const EXACT_COUNT_LIMIT: u64 = 1_000_000;
 
 impl FileEntry {
     /// Whether the shard has too many points for an exact count.
     pub fn is_estimated(&self) -> bool {
-        self.before.points.min(self.after.points) > EXACT_LIMIT
+        self.points_before.points.min(self.points_after.points) > EXACT_COUNT_LIMIT
     }
 
     /// Whether the size and hash of the data read match this entry. The restic repository checks each chunk itself.
@@ -438,7 +452,8 @@ pub struct CheckedFile {
     /// The shard that the snapshot holds.
     pub shard: ShardId,
     /// A description of the corruption; `None` if the snapshot is valid. A check that could not run is not recorded.
-    pub wrong: Option<String>,
+    #[serde(rename = "wrong")]
+    pub corruption: Option<String>,
 }
 
 /// `tombstone.json`: marks a backup that is being deleted and must no longer be used.

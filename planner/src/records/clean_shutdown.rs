@@ -7,7 +7,7 @@ use crate::records::backup::ids::BackupId;
 
 /// `generations/N/end.json`: the generation's only peer has stopped permanently, and the final backup contains every
 /// acknowledged write. That peer's task creates the record once, exclusively, after stopping Qdrant and setting
-/// [`DataLabel::ended`](crate::records::DataLabel::ended).
+/// [`DataLabel::final_backup`](crate::records::DataLabel::final_backup).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CleanShutdown {
     /// Format of this record.

@@ -33,7 +33,8 @@ pub struct DataLabel {
     /// The generation before `generation`; `None` for the first.
     pub previous: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation, once formed. Members need it to recreate lost records.
-    pub founder: Option<PeerId>,
+    #[serde(rename = "founder")]
+    pub bootstrapper: Option<PeerId>,
     /// How far this disk's Qdrant has progressed in joining the generation.
     pub stage: Stage,
     /// The peers that carried their data into this generation. Non-empty if and only if it started with a quorum
@@ -42,17 +43,19 @@ pub struct DataLabel {
     pub survivors: BTreeSet<PeerId>,
     /// This task's quorum recovery claim for the next generation. The data still belongs to `generation`.
     #[serde(rename = "regroup", default, skip_serializing_if = "Option::is_none")]
-    pub recovery_claim: Option<ClaimMark>,
+    pub recovery_claim: Option<OwnRecoveryClaim>,
     /// Set while data from the previous generation is being carried into this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rejoin: Option<RejoinMark>,
+    pub rejoin: Option<PendingRejoin>,
     /// Set while Qdrant is stopped for another task's quorum recovery claim. Written before the stop, so that a
     /// restarted entrypoint knows about it without reading the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held: Option<HoldMark>,
+    #[serde(rename = "held")]
+    pub stopped_for_claim: Option<StoppedForClaim>,
     /// The peers that survived the quorum loss but whose data may have been stale when this generation started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub behind: BTreeSet<PeerId>,
+    #[serde(rename = "behind")]
+    pub stale_peers: BTreeSet<PeerId>,
     /// Whether this task must wait for the generation's restore to finish before serving
     /// ([`RestoreProgress`](crate::records::RestoreProgress)). The restore may be inherited from the previous
     /// generation. The flag is cleared permanently when the restore finishes, so that a failed read or a restart does
@@ -63,12 +66,13 @@ pub struct DataLabel {
     /// [`CleanShutdown`](crate::records::CleanShutdown) record. Another task may start the next generation at any time
     /// after that, so Qdrant is never started on this disk in this generation again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended: Option<BackupId>,
+    #[serde(rename = "ended")]
+    pub final_backup: Option<BackupId>,
 }
 
 /// Records on disk that this task's Qdrant is stopped for a quorum recovery led by another task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct HoldMark {
+pub struct StoppedForClaim {
     /// The task that made the quorum recovery claim.
     pub task: TaskId,
     /// The generation being claimed.
@@ -77,7 +81,7 @@ pub struct HoldMark {
 
 /// Records this task's quorum recovery claim on its disk. Written before the claim is created in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ClaimMark {
+pub struct OwnRecoveryClaim {
     /// The generation being claimed.
     pub claim: GenerationId,
     /// The formed generation that precedes the claimed one.
@@ -87,24 +91,29 @@ pub struct ClaimMark {
     /// The Raft peers that were unreachable.
     pub missing: BTreeSet<PeerId>,
     /// The last known commit index before the Raft state was reset.
-    pub commit: u64,
+    #[serde(rename = "commit")]
+    pub commit_index: u64,
     /// Whether Qdrant may have been started with `--reinit`. If so, this peer never runs in the old generation again,
     /// even if the claim fails.
     #[serde(default)]
-    pub begun: bool,
-    /// The survivors whose data may be stale; see [`Claim::behind`](crate::records::Claim::behind).
+    #[serde(rename = "begun")]
+    pub raft_was_reset: bool,
+    /// The survivors whose data may be stale; see [`Claim::stale_peers`](crate::records::Claim::stale_peers).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub behind: BTreeSet<PeerId>,
+    #[serde(rename = "behind")]
+    pub stale_peers: BTreeSet<PeerId>,
 }
 
 /// Records that this peer is rejoining the new generation after a quorum recovery. Written before Qdrant is started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct RejoinMark {
+pub struct PendingRejoin {
     /// The old generation's voters that are not in the new one. While the Raft state lists any of them, it is still the
     /// old state, and the rejoin must start over.
-    pub left: BTreeSet<PeerId>,
+    #[serde(rename = "left")]
+    pub departed_voters: BTreeSet<PeerId>,
     /// The last known commit index in the old generation.
-    pub commit: Option<u64>,
+    #[serde(rename = "commit")]
+    pub commit_index: Option<u64>,
 }
 
 impl DataLabel {
@@ -115,20 +124,20 @@ impl DataLabel {
             store_id: formed.store_id.clone(),
             generation: formed.generation.clone(),
             previous: formed.previous.clone(),
-            founder: Some(formed.founder),
+            bootstrapper: Some(formed.bootstrapper),
             stage,
             survivors: formed.survivors.clone(),
             recovery_claim: None,
             rejoin: None,
-            held: None,
-            behind: formed.behind.clone(),
+            stopped_for_claim: None,
+            stale_peers: formed.stale_peers.clone(),
             restore: formed.restore,
-            ended: None,
+            final_backup: None,
         }
     }
 
     /// Creates the label for an empty disk whose task is about to bootstrap or restore a cluster.
-    pub fn founding(
+    pub fn bootstrapping(
         store_id: StoreId,
         generation: GenerationId,
         previous: Option<GenerationId>,
@@ -139,20 +148,20 @@ impl DataLabel {
             store_id,
             generation,
             previous,
-            founder: None,
+            bootstrapper: None,
             stage: Stage::Founding,
             survivors: BTreeSet::new(),
             recovery_claim: None,
             rejoin: None,
-            held: None,
-            behind: BTreeSet::new(),
+            stopped_for_claim: None,
+            stale_peers: BTreeSet::new(),
             restore,
-            ended: None,
+            final_backup: None,
         }
     }
 
     /// The generation claimed in this data label, and its predecessor; `None` if there is no claim.
-    pub fn claims(&self) -> Option<(&GenerationId, Option<&GenerationId>)> {
+    pub fn claimed_generation(&self) -> Option<(&GenerationId, Option<&GenerationId>)> {
         match (&self.recovery_claim, self.stage) {
             (Some(mark), _) => Some((&mark.claim, Some(&mark.previous))),
             (None, Stage::Founding) => Some((&self.generation, self.previous.as_ref())),
@@ -168,47 +177,50 @@ impl DataLabel {
             self.restore,
         ) {
             (None, true, true) => ClaimMode::Restore,
-            (None, true, false) => ClaimMode::Found,
+            (None, true, false) => ClaimMode::Bootstrap,
             _ => ClaimMode::QuorumRecovery,
         }
     }
 
-    /// The cluster identity to record once the claimed generation has formed, with `founder` as the first peer. After a
+    /// The cluster identity to record once the claimed generation has formed, with `bootstrapper` as the first peer. After a
     /// quorum recovery, the survivors inherit any unfinished restore.
-    pub fn claimed(&self, service: &str, founder: PeerId) -> Option<ClusterIdentity> {
-        let (claim, previous) = self.claims()?;
+    pub fn claimed(&self, service: &str, bootstrapper: PeerId) -> Option<ClusterIdentity> {
+        let (claim, previous) = self.claimed_generation()?;
         let survivors = self
             .recovery_claim
             .iter()
             .flat_map(|mark| mark.survivors.keys());
-        let behind = self.recovery_claim.iter().flat_map(|mark| &mark.behind);
+        let behind = self
+            .recovery_claim
+            .iter()
+            .flat_map(|mark| &mark.stale_peers);
         Some(ClusterIdentity {
             format: FORMAT,
             service: service.to_owned(),
             store_id: self.store_id.clone(),
             generation: claim.clone(),
             previous: previous.cloned(),
-            founder,
-            complete: false,
+            bootstrapper,
+            reached_initial_size: false,
             survivors: survivors.copied().collect(),
-            behind: behind.copied().collect(),
+            stale_peers: behind.copied().collect(),
             restore: self.restore,
         })
     }
 
     /// The cluster identity of this label's generation, which a member publishes in the cluster metadata or recreates
     /// in a wiped store. `None` until the first peer's id is known.
-    pub fn formed(&self, service: &str, complete: bool) -> Option<ClusterIdentity> {
+    pub fn formed(&self, service: &str, reached_initial_size: bool) -> Option<ClusterIdentity> {
         Some(ClusterIdentity {
             format: FORMAT,
             service: service.to_owned(),
             store_id: self.store_id.clone(),
             generation: self.generation.clone(),
             previous: self.previous.clone(),
-            founder: self.founder?,
-            complete,
+            bootstrapper: self.bootstrapper?,
+            reached_initial_size,
             survivors: self.survivors.clone(),
-            behind: self.behind.clone(),
+            stale_peers: self.stale_peers.clone(),
             restore: self.restore,
         })
     }

@@ -15,7 +15,7 @@ pub const JOB_KEY: &str = "entrypoint.restore_job";
 /// The collection metadata field that holds the token of the job restoring the collection. A rollback deletes only
 /// collections that have the job's token. The field is set at creation (`metadata` of `PUT /collections/{c}`), so an
 /// unfinished collection always has it.
-pub const MARK: &str = "entrypoint.restore_job";
+pub const JOB_TOKEN_FIELD: &str = "entrypoint.restore_job";
 
 /// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,10 +38,12 @@ pub struct RestoreJob {
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.
-    pub pieces: BTreeMap<CollectionName, JobCollection>,
+    #[serde(rename = "pieces")]
+    pub collections: BTreeMap<CollectionName, JobCollection>,
     /// How many times this restore has found its backup corrupt.
     #[serde(default)]
-    pub tries: u32,
+    #[serde(rename = "tries")]
+    pub attempts: u32,
     /// The job's current phase.
     pub state: RestoreJobState,
 }
@@ -63,19 +65,22 @@ pub struct JobCollection {
     /// The collection's name in the backup.
     pub from: CollectionName,
     /// The progress of this collection.
-    pub at: JobCollectionState,
+    #[serde(rename = "at")]
+    pub state: JobCollectionState,
     /// What happens to the existing collection with the original name, and to its aliases.
-    pub then: NameChange,
+    #[serde(rename = "then")]
+    pub name_change: NameChange,
     /// The existing collection that `then` applies to, if it differs from `from` because an alias has moved since the
     /// backup. Earlier releases reject a record with this field, so it is dropped when the job ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub present: Option<CollectionName>,
+    #[serde(rename = "present")]
+    pub existing_collection: Option<CollectionName>,
 }
 
 impl JobCollection {
-    /// The name of the existing collection that [`JobCollection::then`] applies to.
-    pub fn subject(&self) -> &CollectionName {
-        self.present.as_ref().unwrap_or(&self.from)
+    /// The name of the existing collection that [`JobCollection::name_change`] applies to.
+    pub fn existing_name(&self) -> &CollectionName {
+        self.existing_collection.as_ref().unwrap_or(&self.from)
     }
 }
 
@@ -86,7 +91,8 @@ pub enum JobCollectionState {
     /// The collection has not been created.
     Waiting,
     /// The collection may exist but is not fully restored. The next controller resumes or recreates it.
-    Making,
+    #[serde(rename = "making")]
+    Restoring,
     /// All replicas are restored.
     Done {
         /// Qdrant's uuid of the restored collection, which distinguishes it from a recreated one of the same name.
@@ -101,9 +107,11 @@ pub enum NameChange {
     /// Any existing collection is left untouched, and no alias points to the restored one.
     Nothing,
     /// No collection has the original name. That name and its former aliases become aliases of the restored collection.
-    Name,
+    #[serde(rename = "name")]
+    TakeFreeName,
     /// The existing collection stays, and its aliases move to the restored one.
-    Switch,
+    #[serde(rename = "switch")]
+    SwitchAlias,
     /// The existing collection is deleted at the end, and its name and aliases point to the restored one.
     Replace {
         /// Qdrant's uuid of the existing collection, so that a recreated one of the same name is not deleted.
@@ -118,7 +126,8 @@ pub enum RestoreJobState {
     /// Collections are being restored. No alias points to them yet.
     Running,
     /// Aliases are being assigned. From this phase on, the restored collections are never deleted.
-    Naming,
+    #[serde(rename = "naming")]
+    AssigningAliases,
     /// The job is being rolled back. Holds the reason.
     Undoing(String),
     /// The job succeeded.
@@ -129,7 +138,7 @@ pub enum RestoreJobState {
 
 impl RestoreJob {
     /// Whether the job has finished or failed.
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(
             self.state,
             RestoreJobState::Finished | RestoreJobState::Failed(_)
@@ -148,8 +157,11 @@ impl RestoreJob {
             self.state,
             RestoreJobState::Running | RestoreJobState::Undoing(_)
         );
-        let begun = move |piece: &JobCollection| half && piece.at != JobCollectionState::Waiting;
-        let pieces = self.pieces.iter().filter(move |(_, piece)| begun(piece));
+        let begun = move |piece: &JobCollection| half && piece.state != JobCollectionState::Waiting;
+        let pieces = self
+            .collections
+            .iter()
+            .filter(move |(_, piece)| begun(piece));
         pieces.map(|(name, _)| name)
     }
 }

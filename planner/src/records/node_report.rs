@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::verify::plan::VerificationReport;
-use crate::capacity::Level;
+use crate::capacity::Usage;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
 use crate::records::RescueStatus;
@@ -14,7 +14,7 @@ use crate::records::backup::ids::BackupId;
 
 /// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WantedService {
+pub struct DesiredService {
     /// `family:revision` of the primary deployment. Revisions are only compared for equality, never ordered by number.
     pub revision: String,
     /// The desired count.
@@ -22,7 +22,8 @@ pub struct WantedService {
     /// A task of the desired revision is missing, but ECS is not starting one because `maximumPercent` leaves no room.
     /// A running task must stop first.
     #[serde(default)]
-    pub full: bool,
+    #[serde(rename = "full")]
+    pub is_at_capacity: bool,
     /// ECS stops no task for failed health checks: the grace period is unlimited, and there is no deployment or surplus.
     #[serde(skip)]
     pub keeps_unready_tasks: bool,
@@ -46,7 +47,8 @@ pub struct Deployments {
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
     /// ECS has confirmed the protection, and it has not expired.
-    Held,
+    #[serde(rename = "held")]
+    Active,
     /// Protection was not requested, or has been released.
     Off,
     /// Protection was requested, but ECS refused or did not respond.
@@ -66,10 +68,12 @@ pub struct NodeDetails {
     pub qdrant: Option<String>,
     /// The task can back up shards to the restic repository and restore them from it. Older images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub repository: bool,
+    #[serde(rename = "repository")]
+    pub supports_repository: bool,
     /// The task can restore from another cluster's store. Tasks of earlier images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub other_stores: bool,
+    #[serde(rename = "other_stores")]
+    pub supports_other_stores: bool,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,
@@ -79,25 +83,30 @@ pub struct NodeDetails {
     pub write_fence: bool,
     /// The task takes part in content comparisons that count only independent replicas. Older images do not report it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub compares: bool,
+    #[serde(rename = "compares")]
+    pub supports_comparison: bool,
     /// How often the task has restarted its Qdrant after an exit, which may have damaged its replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u64,
     /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub served: Option<u64>,
+    #[serde(rename = "served")]
+    pub backup_bytes_served: Option<u64>,
     /// When ECS created the task, in Unix milliseconds on the ECS clock.
     #[serde(default)]
     pub created: Option<u64>,
     /// The cluster size (number of tasks) in this task's configuration.
     #[serde(default)]
-    pub size: Option<u32>,
+    #[serde(rename = "size")]
+    pub cluster_size: Option<u32>,
     /// The service's desired state from the task's latest ECS API call.
     #[serde(default)]
-    pub wanted: Option<WantedService>,
+    #[serde(rename = "wanted")]
+    pub desired_service: Option<DesiredService>,
     /// The desired count, if the ECS API response did not identify the desired revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undecided: Option<u32>,
+    #[serde(rename = "undecided")]
+    pub desired_count_only: Option<u32>,
     /// The task has been admitted to serve. This stays set while only its Qdrant keeps it from serving.
     #[serde(default)]
     pub ready: bool,
@@ -106,21 +115,26 @@ pub struct NodeDetails {
     pub protection: Option<Protection>,
     /// The task has received a stop signal.
     #[serde(default)]
-    pub ending: bool,
+    #[serde(rename = "ending")]
+    pub is_stopping: bool,
     /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft meanwhile,
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lingers: Option<bool>,
+    #[serde(rename = "lingers")]
+    pub is_lingering: Option<bool>,
     /// Set by the leader: the task with a hung Qdrant that is allowed to report unready, because replacing it loses no
     /// data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unready: Option<TaskId>,
+    #[serde(rename = "unready")]
+    pub task_allowed_unready: Option<TaskId>,
     /// How long the task's Qdrant has been closed to clients, in milliseconds. It will acknowledge no further writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shut: Option<u64>,
+    #[serde(rename = "shut")]
+    pub closed_for: Option<u64>,
     /// The Raft commit index of the task's Qdrant.
     #[serde(default)]
-    pub commit: Option<u64>,
+    #[serde(rename = "commit")]
+    pub commit_index: Option<u64>,
     /// Whether the task's probe writes have failed to commit for the entire loss timeout.
     #[serde(default)]
     pub quorum_lost: bool,
@@ -152,7 +166,8 @@ pub struct NodeHealth {
     pub layout: Option<Layout>,
     /// The local replicas that Raft lists as Active but that Qdrant could not load.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unloaded: BTreeSet<ShardRef>,
+    #[serde(rename = "unloaded")]
+    pub unloaded_replicas: BTreeSet<ShardRef>,
 }
 
 impl NodeHealth {
@@ -165,7 +180,8 @@ impl NodeHealth {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Layout {
     /// The Raft commit index at which the replica states were read; `None` if entries were applied during the read.
-    pub commit: Option<u64>,
+    #[serde(rename = "commit")]
+    pub commit_index: Option<u64>,
     /// A hash of the collection, shard, peer and state of every replica.
     pub digest: String,
 }
@@ -195,10 +211,10 @@ pub struct NodeResources {
 
 impl NodeResources {
     /// The disk's usage, if it is measured.
-    pub fn disk(&self) -> Option<Level> {
+    pub fn disk(&self) -> Option<Usage> {
         let (size, free) = self.disk_size.zip(self.disk_free)?;
         let used = size.saturating_sub(free);
-        Some(Level { used, size })
+        Some(Usage { used, size })
     }
 }
 
@@ -218,18 +234,21 @@ pub struct RecoveryStatus {
     /// The task reset its Raft state for a claim that failed. It can no longer vote in its generation, and its data has
     /// not changed since.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub begun: bool,
+    #[serde(rename = "begun")]
+    pub raft_was_reset: bool,
     /// The task cannot help to form a quorum, because its Raft state is damaged or its address has changed. Qdrant
     /// starts at a new address only after a quorum has recorded the change.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub cannot_vote: bool,
     /// The task's own open quorum recovery claim, as read back from the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<RecoveryClaim>,
+    #[serde(rename = "claims")]
+    pub open_claim: Option<RecoveryClaim>,
     /// The quorum recovery claim that caused the task to stop its Qdrant. Qdrant stays stopped until the claim succeeds
     /// or fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rests_for: Option<Token>,
+    #[serde(rename = "rests_for")]
+    pub stopped_for_claim: Option<Token>,
 }
 
 /// A quorum recovery claim, as reported by its claimant.
@@ -310,7 +329,8 @@ pub struct NodeReport {
     /// The task's Qdrant considers itself the leader. This proves nothing (docs/qdrant.md), but a join through a live
     /// leader succeeds, whereas a join without a leader blocks for ten seconds.
     #[serde(default)]
-    pub leads: bool,
+    #[serde(rename = "leads")]
+    pub is_leader: bool,
     /// The task has confirmed that its data belongs to the current cluster (R6). Only then can other tasks rely on it
     /// to confirm theirs.
     #[serde(default)]
@@ -323,19 +343,21 @@ pub struct NodeReport {
     pub peer_id: Option<PeerId>,
     /// The task's Qdrant responded in the last iteration and has no fault.
     #[serde(default)]
-    pub serves: bool,
+    #[serde(rename = "serves")]
+    pub is_serving: bool,
     /// The task's Availability Zone.
     #[serde(default)]
     pub zone: Option<String>,
     /// The peers that responded to the task's latest probes.
     #[serde(default)]
-    pub hears: BTreeSet<PeerId>,
+    #[serde(rename = "hears")]
+    pub reachable_peers: BTreeSet<PeerId>,
     /// Set by the leader: every shard is fully replicated on reachable peers.
     #[serde(rename = "whole", default)]
-    pub complete: bool,
+    pub is_fully_replicated: bool,
     /// Set by the leader: the backup that is in progress.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupId>,
+    pub running_backup: Option<BackupId>,
     /// The task's capabilities and its state within the ECS service.
     #[serde(flatten)]
     pub details: NodeDetails,

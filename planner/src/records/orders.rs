@@ -17,17 +17,19 @@ pub struct ControllerOrders {
     /// The permission (to join, serve or quarantine its data) that is currently granted to a task. There is at most one
     /// at a time.
     #[serde(default)]
-    pub grant: Option<Grant>,
+    #[serde(rename = "grant")]
+    pub admission: Option<Admission>,
     /// The task being drained. There is at most one at a time.
     #[serde(default)]
-    pub leaving: Option<DrainOrder>,
+    #[serde(rename = "leaving")]
+    pub drain: Option<DrainOrder>,
 }
 
 /// The controller's permission for one task to join the cluster, become ready, or quarantine its data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Grant {
+pub struct Admission {
     /// What the controller permits the task to do.
-    pub kind: GrantKind,
+    pub kind: AdmissionKind,
     /// The task that holds the permission.
     pub task: TaskId,
 }
@@ -37,7 +39,7 @@ pub struct Grant {
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum GrantKind {
+pub enum AdmissionKind {
     /// Join Raft.
     #[display("join")]
     Join,

@@ -25,25 +25,30 @@ pub struct RestoreProgress {
     pub backup: Option<BackupId>,
     /// The collections that are incomplete or corrupt in `backup`, each with the older backup that provides it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub older: BTreeMap<CollectionName, BackupId>,
+    #[serde(rename = "older")]
+    pub fallback_backups: BTreeMap<CollectionName, BackupId>,
     /// The progress of each collection.
     #[serde(default)]
     pub collections: BTreeMap<CollectionName, CollectionProgress>,
     /// How many times the chosen backup was found corrupt.
     #[serde(default)]
-    pub tries: u32,
+    #[serde(rename = "tries")]
+    pub attempts: u32,
     /// The backups that failed too often, and are not chosen again.
     #[serde(default)]
-    pub given_up: BTreeSet<BackupId>,
+    #[serde(rename = "given_up")]
+    pub abandoned: BTreeSet<BackupId>,
     /// The collections that were repeatedly found corrupt, each with the backup that is no longer used for it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub bad: BTreeSet<(BackupId, CollectionName)>,
+    #[serde(rename = "bad")]
+    pub corrupt_collections: BTreeSet<(BackupId, CollectionName)>,
     /// Whether the cluster may serve. Once set, it is never cleared.
     #[serde(default)]
     pub finished: bool,
     /// The operator who accepted the loss of the unrestored collections, if any.
     #[serde(default)]
-    pub accepted: Option<String>,
+    #[serde(rename = "accepted")]
+    pub loss_accepted_by: Option<String>,
 }
 
 /// The progress of one collection in disaster recovery.
@@ -99,10 +104,10 @@ mod tests {
             store_id: "store".into(),
             generation: id(number, "ours"),
             previous: None,
-            founder: PeerId(1),
-            complete: true,
+            bootstrapper: PeerId(1),
+            reached_initial_size: true,
             survivors: survivors.iter().copied().map(PeerId).collect(),
-            behind: BTreeSet::new(),
+            stale_peers: BTreeSet::new(),
             restore: true,
         };
         DataLabel::of(&formed, Stage::Member)
@@ -126,12 +131,12 @@ mod tests {
                     CollectionProgress::Failed("the file is short".to_owned()),
                 ),
             ]),
-            older: Default::default(),
-            bad: Default::default(),
-            tries: 1,
-            given_up: "20260228T093000Z".parse().into_iter().collect(),
+            fallback_backups: Default::default(),
+            corrupt_collections: Default::default(),
+            attempts: 1,
+            abandoned: "20260228T093000Z".parse().into_iter().collect(),
             finished,
-            accepted: Some("ops".to_owned()),
+            loss_accepted_by: Some("ops".to_owned()),
         }
     }
 
@@ -200,7 +205,8 @@ mod tests {
 
     #[test]
     fn the_restore_flag_follows_the_generation_and_is_omitted_when_false() {
-        let founding = |restore| DataLabel::founding("store".into(), id(1, "ours"), None, restore);
+        let founding =
+            |restore| DataLabel::bootstrapping("store".into(), id(1, "ours"), None, restore);
         for restore in [false, true] {
             let founding = founding(restore);
             let formed = founding.claimed("vectors", PeerId(1)).unwrap();
@@ -216,7 +222,7 @@ mod tests {
             }
             let mode = match restore {
                 true => ClaimMode::Restore,
-                false => ClaimMode::Found,
+                false => ClaimMode::Bootstrap,
             };
             assert_eq!((founding.mode(), member.mode()), (mode, mode));
             let json = serde_json::to_string(&(&formed, &member)).unwrap();

@@ -8,7 +8,7 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
-use crate::records::{DrainOrder, DrainReason, Grant};
+use crate::records::{Admission, DrainOrder, DrainReason};
 
 /// One change to the cluster. Each has a precondition in [`crate::repair::guard`] that is checked again just before
 /// execution. Each is safe to retry, because Qdrant harmlessly rejects a change that is already applied.
@@ -92,19 +92,19 @@ pub enum RepairAction {
         to: PeerId,
     },
     /// Grants a task permission to join, serve or quarantine its data, by recording it in the cluster metadata.
-    Grant(Grant),
+    Admit(Admission),
     /// Revokes a task's permission by clearing it from the cluster metadata.
-    Withdraw(Grant),
+    WithdrawAdmission(Admission),
     /// Records in the cluster metadata that a task's replicas must move to other tasks.
     Drain(DrainOrder),
     /// Records in the cluster metadata that a task is fully drained, so ECS may stop it.
     LetEcsStop(DrainOrder),
     /// Records in the cluster metadata that a drained task has received new replicas and needs task protection again.
-    CallBack(DrainOrder),
+    RevokeRelease(DrainOrder),
     /// Clears the drain order from the cluster metadata.
     EndDrain(DrainOrder),
     /// Raises a collection's replication factor. Qdrant only changes the setting; it creates no replicas.
-    RaiseFactor {
+    RaiseReplicationFactor {
         /// The collection to update.
         collection: CollectionName,
         /// The new replication factor.
@@ -120,7 +120,7 @@ pub enum Purpose {
     /// The target of a transfer is dead.
     TargetDead,
     /// The target of a transfer is shutting down.
-    TargetEnds,
+    TargetStopping,
     /// A snapshot transfer targets an older Qdrant version than its source.
     TargetOlder,
     /// A transfer has made no progress for this long.
@@ -134,39 +134,39 @@ pub enum Purpose {
     /// The peers with the last replicas have been dead for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
     LossIsFinal,
     /// Only one healthy replica is left.
-    OneLivingCopy,
+    OneLivingReplica,
     /// The shard is under-replicated.
-    TooFew {
+    TooFewReplicas {
         /// Replicas that are healthy, recovering, or on a peer that may come back.
         present: usize,
         /// The desired number of replicas.
-        wanted: usize,
+        desired: usize,
     },
     /// The replica has failed to become Active for the given duration, which is `Duration::MAX` if it is not loaded.
     NotRecovering(Duration),
     /// The shard has an extra replica, because a replica came back after it had been replaced.
-    OneTooMany,
+    ExtraReplica,
     /// The peer is being drained.
-    Leaving,
+    Draining,
     /// The peer's task is shutting down.
-    Ending,
+    Stopping,
     /// One zone has at least two more replicas of the shard than another.
-    Spread {
+    SpreadOverZones {
         /// The zone with more replicas.
         from: Zone,
         /// The zone with fewer replicas.
         to: Zone,
     },
     /// A collection's replicas are unevenly spread. Holds its replica counts on the source and the target peer.
-    EvenCollection(u32, u32),
+    BalanceCollection(u32, u32),
     /// The peers' total replica counts are uneven. Holds the counts on the source and the target peer.
-    EvenCount(u32, u32),
+    BalanceCount(u32, u32),
     /// The source peer's replicas need much more disk space than the target's.
-    EvenSize,
+    BalanceSize,
     /// The collection's replication factor, given here, is below the one configured for the service.
     FactorTooLow(u32),
     /// A new peer can join safely: even if it fails, the peers that hold data or are ready still form a quorum.
-    Carried {
+    JoinKeepsQuorum {
         /// Peers that hold data or are ready.
         settled: usize,
         /// All Raft members.
@@ -186,25 +186,24 @@ pub enum Purpose {
     /// it cannot run.
     CannotRun(String),
     /// A task must be drained. Holds the reason.
-    ToGo(DrainReason),
+    TaskMustDrain(DrainReason),
     /// The drain is no longer needed.
     ReasonGone,
     /// The peer is hung or unreachable, so it cannot be drained.
-    PeerSilent,
+    PeerUnreachable,
     /// The draining task has no replicas left.
-    Emptied,
+    Drained,
     /// The drained task has received new replicas.
-    HoldsAgain,
+    HasReplicasAgain,
     /// ECS has still not stopped the drained task after the given duration.
-    NotEnded(Duration),
+    NotStoppedByEcs(Duration),
     /// The task has used its permission to join, serve or quarantine its data.
-    Used,
+    AdmissionUsed,
     /// The permission no longer applies to the task.
-    OutOfPlace,
-    /// The task has not been seen for this long.
-    OutOfSight(Duration),
+    AdmissionObsolete,
+    TaskNotSeen(Duration),
     /// The task has not used its permission for the given duration, so another task gets a turn.
-    Unused(Duration),
+    AdmissionUnused(Duration),
 }
 
 impl RepairAction {
@@ -219,7 +218,7 @@ impl RepairAction {
     }
 
     /// Whether the action is irreversible because it removes a replica or a peer.
-    pub fn is_final(&self) -> bool {
+    pub fn is_irreversible(&self) -> bool {
         matches!(
             self,
             Self::DropReplica { .. }
@@ -232,14 +231,14 @@ impl RepairAction {
     }
 
     /// Whether the action only updates a permission or a drain order, without changing a replica or a peer.
-    pub fn is_order(&self) -> bool {
+    pub fn is_admission_or_drain(&self) -> bool {
         matches!(
             self,
-            Self::Grant(_)
-                | Self::Withdraw(_)
+            Self::Admit(_)
+                | Self::WithdrawAdmission(_)
                 | Self::Drain(_)
                 | Self::LetEcsStop(_)
-                | Self::CallBack(_)
+                | Self::RevokeRelease(_)
                 | Self::EndDrain(_)
         )
     }
@@ -285,8 +284,8 @@ impl fmt::Display for RepairAction {
             Self::MoveReplica { shard, from, to } => {
                 write!(f, "move {shard} from peer {from} to {to}")
             }
-            Self::Grant(grant) => write!(f, "allow task {} to {}", grant.task.0, grant.kind),
-            Self::Withdraw(grant) => {
+            Self::Admit(grant) => write!(f, "allow task {} to {}", grant.task.0, grant.kind),
+            Self::WithdrawAdmission(grant) => {
                 write!(
                     f,
                     "clear the permission for task {} to {}",
@@ -299,13 +298,13 @@ impl fmt::Display for RepairAction {
             Self::LetEcsStop(leaving) => {
                 write!(f, "allow ECS to stop task {}", leaving.task.0)
             }
-            Self::CallBack(leaving) => {
+            Self::RevokeRelease(leaving) => {
                 write!(f, "re-enable task protection for task {}", leaving.task.0)
             }
             Self::EndDrain(leaving) => {
                 write!(f, "clear the drain request for task {}", leaving.task.0)
             }
-            Self::RaiseFactor { collection, factor } => {
+            Self::RaiseReplicationFactor { collection, factor } => {
                 write!(
                     f,
                     "raise the replication factor of {collection} to {factor}"
@@ -320,15 +319,15 @@ impl fmt::Display for Purpose {
         match self {
             Self::SourceDead => f.write_str("the source peer is dead"),
             Self::TargetDead => f.write_str("the target peer is dead"),
-            Self::TargetEnds => f.write_str("the target peer is shutting down"),
+            Self::TargetStopping => f.write_str("the target peer is shutting down"),
             Self::TargetOlder => f.write_str("the target runs an older Qdrant version than the source"),
             Self::Stalled(lasted) => write!(f, "no progress for {} s", lasted.as_secs()),
             Self::HolderDead => f.write_str("the peer is dead and the shard has another Active replica"),
             Self::PeerDead => f.write_str("the peer is dead"),
             Self::NotListed => f.write_str("quorum recovery excluded the peer"),
             Self::LossIsFinal => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
-            Self::OneLivingCopy => f.write_str("only one healthy replica is left"),
-            Self::TooFew { present, wanted } => write!(f, "{present} of {wanted} replicas"),
+            Self::OneLivingReplica => f.write_str("only one healthy replica is left"),
+            Self::TooFewReplicas { present, desired } => write!(f, "{present} of {desired} replicas"),
             Self::NotRecovering(lasted) if *lasted == Duration::MAX => {
                 f.write_str("the target replica is not loaded")
             }
@@ -339,21 +338,21 @@ impl fmt::Display for Purpose {
                     lasted.as_secs()
                 )
             }
-            Self::OneTooMany => {
+            Self::ExtraReplica => {
                 f.write_str("an unreachable replica came back after it was replaced, so the shard has an extra one")
             }
-            Self::Leaving => f.write_str("the peer is being drained"),
-            Self::Ending => f.write_str("the task is shutting down"),
-            Self::Spread { from, to } => {
+            Self::Draining => f.write_str("the peer is being drained"),
+            Self::Stopping => f.write_str("the task is shutting down"),
+            Self::SpreadOverZones { from, to } => {
                 write!(f, "zone {from} has more replicas of the shard than zone {to}")
             }
-            Self::EvenCollection(from, to) => {
+            Self::BalanceCollection(from, to) => {
                 write!(f, "rebalancing: the source has {from} replicas of the collection, the target {to}")
             }
-            Self::EvenCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
-            Self::EvenSize => write!(f, "rebalancing: the source uses more disk space than the target"),
+            Self::BalanceCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
+            Self::BalanceSize => write!(f, "rebalancing: the source uses more disk space than the target"),
             Self::FactorTooLow(factor) => write!(f, "currently {factor}"),
-            Self::Carried { settled, listed } => {
+            Self::JoinKeepsQuorum { settled, listed } => {
                 write!(f, "{settled} of {listed} peers hold data or are ready")
             }
             Self::Complete { ready } => write!(f, "{ready} tasks are ready and no replica is missing"),
@@ -365,20 +364,20 @@ impl fmt::Display for Purpose {
                 f,
                 "Qdrant cannot run with this data ({why}), and all of its shards have a healthy replica elsewhere"
             ),
-            Self::ToGo(why) => write!(f, "{why}"),
+            Self::TaskMustDrain(why) => write!(f, "{why}"),
             Self::ReasonGone => f.write_str("the drain is no longer needed"),
-            Self::PeerSilent => f.write_str("the task is unresponsive and cannot be drained"),
-            Self::HoldsAgain => f.write_str("the drained task has received new replicas"),
-            Self::Emptied => f.write_str("the task has no replicas left"),
-            Self::NotEnded(lasted) => {
+            Self::PeerUnreachable => f.write_str("the task is unresponsive and cannot be drained"),
+            Self::HasReplicasAgain => f.write_str("the drained task has received new replicas"),
+            Self::Drained => f.write_str("the task has no replicas left"),
+            Self::NotStoppedByEcs(lasted) => {
                 write!(f, "ECS has not stopped the drained task in {} s", lasted.as_secs())
             }
-            Self::Used => f.write_str("the task has used the permission"),
-            Self::OutOfPlace => f.write_str("the permission no longer applies to the task"),
-            Self::OutOfSight(lasted) => {
+            Self::AdmissionUsed => f.write_str("the task has used the permission"),
+            Self::AdmissionObsolete => f.write_str("the permission no longer applies to the task"),
+            Self::TaskNotSeen(lasted) => {
                 write!(f, "the task has not been seen for {} s", lasted.as_secs())
             }
-            Self::Unused(lasted) => {
+            Self::AdmissionUnused(lasted) => {
                 write!(f, "the task has not used the permission in {} s", lasted.as_secs())
             }
         }

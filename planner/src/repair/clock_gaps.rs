@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::PeerId;
-use crate::repair::missing_writes::Ticks;
+use crate::repair::missing_writes::ClockTicks;
 
 /// How long a gap must be unchanged to count as permanent. Qdrant deactivates a replica that is unresponsive for two
 /// seconds (patch `silent-holders`). If the write arrives later after all, the next read of its points finds it.
@@ -33,7 +33,7 @@ impl Gap {
         self.ticks.values().copied().max().unwrap_or(0)
     }
 
-    fn behind(&self) -> BTreeSet<PeerId> {
+    fn replicas_behind(&self) -> BTreeSet<PeerId> {
         let older = self.ticks.iter().filter(|(_, tick)| **tick < self.newest());
         older.map(|(peer, _)| *peer).collect()
     }
@@ -41,21 +41,23 @@ impl Gap {
 
 impl ClockGaps {
     /// Records a read of every replica's ticks, `step` after the previous one.
-    pub fn observe(&mut self, read: &BTreeMap<PeerId, Ticks>, step: Duration) {
+    pub fn observe(&mut self, read: &BTreeMap<PeerId, ClockTicks>, step: Duration) {
         let clocks: BTreeSet<_> = read.values().flat_map(BTreeMap::keys).collect();
         let gaps = clocks.into_iter().map(|clock| {
-            let tick = |all: &Ticks| all.get(clock).copied().unwrap_or(0);
+            let tick = |all: &ClockTicks| all.get(clock).copied().unwrap_or(0);
             let ticks = read.iter().map(|(peer, all)| (*peer, tick(all))).collect();
             let same = self.gaps.get(clock).filter(|gap| gap.ticks == ticks);
             let unchanged = same.map_or(Duration::ZERO, |gap| gap.unchanged + step);
             (*clock, Gap { ticks, unchanged })
         });
-        self.gaps = gaps.filter(|(_, gap)| !gap.behind().is_empty()).collect();
+        self.gaps = gaps
+            .filter(|(_, gap)| !gap.replicas_behind().is_empty())
+            .collect();
     }
 
     /// Whether, in the latest read, every replica has received all writes that any replica had in `before`, except
     /// those that it will never receive.
-    pub fn caught_up(&self, before: &BTreeMap<PeerId, Ticks>) -> bool {
+    pub fn caught_up(&self, before: &BTreeMap<PeerId, ClockTicks>) -> bool {
         before.values().flatten().all(|(clock, tick)| {
             self.gaps.get(clock).is_none_or(|gap| {
                 gap.unchanged >= PERMANENT_AFTER || gap.ticks.values().all(|now| now >= tick)
@@ -64,16 +66,16 @@ impl ClockGaps {
     }
 
     /// For each permanent gap, the replicas that have missed the write.
-    pub fn behind(&self) -> impl Iterator<Item = BTreeSet<PeerId>> {
+    pub fn replicas_behind(&self) -> impl Iterator<Item = BTreeSet<PeerId>> {
         let gaps = self.gaps.values();
         gaps.filter(|gap| gap.unchanged >= PERMANENT_AFTER)
-            .map(Gap::behind)
+            .map(Gap::replicas_behind)
     }
 
     /// The ticks that close the gaps which are unchanged since `earlier`, for each replica that needs some. `None` if
     /// one of those gaps is not permanent yet.
-    pub fn to_close(&self, earlier: &Self) -> Option<BTreeMap<PeerId, Ticks>> {
-        let mut all = BTreeMap::<_, Ticks>::new();
+    pub fn to_close(&self, earlier: &Self) -> Option<BTreeMap<PeerId, ClockTicks>> {
+        let mut all = BTreeMap::<_, ClockTicks>::new();
         for (clock, gap) in &self.gaps {
             if (earlier.gaps.get(clock)).is_none_or(|old| old.ticks != gap.ticks) {
                 continue;
@@ -81,7 +83,7 @@ impl ClockGaps {
             if gap.unchanged < PERMANENT_AFTER {
                 return None;
             }
-            for peer in gap.behind() {
+            for peer in gap.replicas_behind() {
                 all.entry(peer).or_default().insert(*clock, gap.newest());
             }
         }

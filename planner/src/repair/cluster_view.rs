@@ -18,11 +18,11 @@ pub struct ClusterView {
     /// The peer on the controller's own task.
     pub local_peer: PeerId,
     /// Whether a test write committed in this iteration: the only proof that consensus works (docs/qdrant.md).
-    pub commits: Observed<bool>,
+    pub can_commit: Observed<bool>,
     /// Set while the controller is paused.
     pub paused: Option<Pause>,
     /// The service's desired task count.
-    pub wanted_tasks: Option<usize>,
+    pub desired_tasks: Option<usize>,
     /// Every Raft member, by id.
     pub peers: BTreeMap<PeerId, Peer>,
     /// The age of the information in `peers`.
@@ -30,7 +30,7 @@ pub struct ClusterView {
     /// Every collection. Unknown when the list itself could not be read.
     pub collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
     /// Shards that are recorded as lost.
-    pub losses: BTreeSet<ShardRef>,
+    pub lost_shards: BTreeSet<ShardRef>,
     /// The state of the ECS service, and the controller's current permission and drain order.
     pub service: ServiceView,
 }
@@ -40,7 +40,7 @@ pub struct ClusterView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceView {
     /// The target task definition as `family:revision`, if known.
-    pub wanted_revision: Option<String>,
+    pub desired_revision: Option<String>,
     /// The id of the primary deployment, when it is known.
     pub deployment: Option<String>,
     /// The desired count comes from the ECS API. Otherwise it comes from a task's configuration at startup, which
@@ -49,11 +49,11 @@ pub struct ServiceView {
     /// ECS has no capacity to start a task of the target revision until another task stops.
     pub at_capacity: bool,
     /// Whether the cluster has reached its initial size. Until then, tasks join without waiting for permission.
-    pub complete: bool,
+    pub reached_initial_size: bool,
     /// The permission and the drain order that the controller has currently issued.
     pub orders: ControllerOrders,
     /// The error if `orders` could not be read. No permission or drain order is then written or cleared.
-    pub orders_unread: Option<String>,
+    pub orders_unreadable: Option<String>,
     /// Reachable tasks that are not Raft members.
     pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
     /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
@@ -61,29 +61,29 @@ pub struct ServiceView {
     pub survivors: BTreeSet<PeerId>,
     /// Peers that are not in Raft but on which Qdrant still lists replicas, each with how long this has lasted on the
     /// local clock.
-    pub unlisted: BTreeMap<PeerId, Duration>,
+    pub holders_outside_raft: BTreeMap<PeerId, Duration>,
     /// The extra replicas that the controller created to replace unreachable ones.
-    pub extra: ExtraReplicas,
+    pub extra_replicas: ExtraReplicas,
     /// Which replicas were copied from each other since their shard was last found equal.
     pub lineages: Lineages,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
-    pub remembered: BTreeSet<CollectionName>,
+    pub cached_params: BTreeSet<CollectionName>,
     /// A backup is being planned or is running. It needs its source replicas until it ends, so optional moves and
     /// drops wait.
     pub backing_up: bool,
     /// Disaster recovery is restoring collections that are cheap to move afterward, so optional moves wait.
-    pub recovery_first: bool,
+    pub defers_rebalancing: bool,
 }
 
 impl ServiceView {
     /// Whether this task is outdated, so that the primary deployment will replace it; `None` while a revision is
     /// unknown.
     pub(crate) fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
-        let other_revision = task.revision.as_ref()? != self.wanted_revision.as_ref()?;
+        let other_revision = task.revision.as_ref()? != self.desired_revision.as_ref()?;
         let own = task
-            .wanted
+            .desired_service
             .as_ref()
-            .and_then(|wanted| wanted.deployments.as_ref());
+            .and_then(|desired| desired.deployments.as_ref());
         let ids = own.zip(self.deployment.as_ref());
         Some(other_revision || ids.is_some_and(|(ids, primary)| ids.own != *primary))
     }
@@ -123,7 +123,7 @@ pub struct Peer {
     /// The peer's URI in Raft.
     pub uri: String,
     /// The peer is being drained: its replicas are moved away and it receives no new ones.
-    pub leaving: bool,
+    pub draining: bool,
     /// The peer's task, once it has responded.
     pub task: Option<TaskId>,
     /// The details from the task's latest node report.
@@ -145,7 +145,7 @@ pub enum CollectionOperation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collection {
     /// The replication factor in the collection's configuration.
-    pub factor: u32,
+    pub replication_factor: u32,
     /// The operation during which the controller leaves the collection alone, if any.
     pub busy_with: Option<CollectionOperation>,
     /// The shards, by id.
@@ -207,11 +207,11 @@ pub struct Transfer {
     /// The target peer.
     pub to: PeerId,
     /// True if the source keeps its replica, false for a move.
-    pub sync: bool,
+    pub keeps_source: bool,
     /// True if the transfer copies files (a snapshot) rather than streaming points.
-    pub files: bool,
+    pub is_snapshot: bool,
     /// How long the transfer has shown no progress, by the local clock.
-    pub stalled: Duration,
+    pub stalled_for: Duration,
 }
 
 impl Replica {
@@ -233,14 +233,14 @@ impl Shard {
         let mut others = self.replicas.iter().filter(|(other, _)| **other != peer);
         incomplete
             && others.any(|(other, replica)| {
-                replica.is_active() && complete(replica) && !view.dead(*other)
+                replica.is_active() && complete(replica) && !view.is_dead(*other)
             })
     }
 }
 
 impl ClusterView {
     /// The collections that could be read.
-    pub fn known(&self) -> impl Iterator<Item = (&CollectionName, &Collection)> {
+    pub fn readable_collections(&self) -> impl Iterator<Item = (&CollectionName, &Collection)> {
         let all = self.collections.known().into_iter().flatten();
         all.filter_map(|(name, collection)| Some((name, collection.known()?)))
     }
@@ -257,7 +257,7 @@ impl ClusterView {
 
     /// The transfers in progress in all collections that could be read.
     pub fn transfers(&self) -> impl Iterator<Item = (&CollectionName, &Transfer)> {
-        let all = self.known();
+        let all = self.readable_collections();
         all.flat_map(|(name, collection)| {
             collection
                 .transfers
@@ -267,7 +267,7 @@ impl ClusterView {
     }
 
     /// The first read error for the collection list or a collection, if any.
-    pub fn unknown(&self) -> Option<Unread<'_>> {
+    pub fn first_read_error(&self) -> Option<ReadError<'_>> {
         match &self.collections {
             Observed::Unknown(why) => Some((None, why)),
             Observed::Known(all) => all.iter().find_map(|(name, collection)| match collection {
@@ -284,7 +284,7 @@ impl ClusterView {
             return;
         };
         for (peer, member) in &self.peers {
-            for name in &member.details.health.unloaded {
+            for name in &member.details.health.unloaded_replicas {
                 if let Some(Observed::Known(collection)) = all.get_mut(&name.collection)
                     && let Some(shard) = collection.shards.get_mut(&name.shard)
                     && let Some(replica) = shard.replicas.get_mut(peer).filter(|it| it.is_active())
@@ -317,7 +317,7 @@ impl ClusterView {
     }
 
     /// Applies the expected effect of `action`, so that further actions are checked as if it had already started.
-    pub fn assume(&mut self, action: &RepairAction) {
+    pub fn apply_planned(&mut self, action: &RepairAction) {
         match action {
             RepairAction::DropReplica { shard, peer } => {
                 let collection = self.collection_mut(&shard.collection);
@@ -335,7 +335,7 @@ impl ClusterView {
         }
     }
 
-    fn assume_transfer(&mut self, name: &ShardRef, from: PeerId, to: PeerId, sync: bool) {
+    fn assume_transfer(&mut self, name: &ShardRef, from: PeerId, to: PeerId, keeps_source: bool) {
         let Some(collection) = self.collection_mut(&name.collection) else {
             return;
         };
@@ -343,9 +343,9 @@ impl ClusterView {
             shard: name.shard,
             from,
             to,
-            sync,
-            files: false,
-            stalled: Duration::ZERO,
+            keeps_source,
+            is_snapshot: false,
+            stalled_for: Duration::ZERO,
         });
         let Some(shard) = collection.shards.get_mut(&name.shard) else {
             return;
@@ -381,7 +381,7 @@ impl ClusterView {
     /// The desired task count, if it is reliable enough to enforce: it comes from ECS, or from the newest task during a
     /// rolling update. Without the ECS API, extra tasks are assumed to be a scale-out if all tasks have the same
     /// revision.
-    pub fn limit(&self) -> Option<usize> {
+    pub fn enforced_task_count(&self) -> Option<usize> {
         let peers = self
             .peers
             .values()
@@ -396,7 +396,7 @@ impl ClusterView {
             .chain(outside)
             .filter_map(|s| s.revision.as_ref())
             .collect();
-        self.wanted_tasks
+        self.desired_tasks
             .filter(|_| self.service.from_ecs || revisions.len() > 1)
     }
 
@@ -412,12 +412,12 @@ impl ClusterView {
     }
 
     /// Whether this peer's Qdrant responds.
-    pub fn alive(&self, peer: PeerId) -> bool {
+    pub fn is_alive(&self, peer: PeerId) -> bool {
         matches!(self.liveness(peer), Some(Liveness::Alive))
     }
 
     /// Whether this peer is confirmed dead, rather than merely unreachable.
-    pub fn dead(&self, peer: PeerId) -> bool {
+    pub fn is_dead(&self, peer: PeerId) -> bool {
         self.liveness(peer).is_some_and(Liveness::is_dead)
     }
 
@@ -428,13 +428,16 @@ impl ClusterView {
 }
 
 /// A read error: the collection (`None` for the collection list) and the reason.
-pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
+pub type ReadError<'a> = (Option<&'a CollectionName>, &'a str);
 
 impl Peer {
     /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
     /// toward the desired replica count and receive new replicas.
     pub fn is_eligible(&self) -> bool {
-        self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
+        self.liveness == Liveness::Alive
+            && self.voter
+            && !self.draining
+            && !self.details.is_stopping
     }
 
     /// Whether the peer is alive and either holds data or is ready. This excludes a peer that has only just joined.
@@ -444,12 +447,12 @@ impl Peer {
 
     /// Whether ECS has confirmed task protection for the peer's task.
     pub(crate) fn is_protected(&self) -> bool {
-        self.details.protection == Some(Protection::Held)
+        self.details.protection == Some(Protection::Active)
     }
 
     /// Whether the peer is alive and shutting down.
     pub fn is_stopping(&self) -> bool {
-        self.liveness == Liveness::Alive && self.details.ending
+        self.liveness == Liveness::Alive && self.details.is_stopping
     }
 }
 
@@ -480,7 +483,7 @@ impl ExtraReplicaCount {
     }
 
     /// Whether enough consecutive comparisons found all current replicas identical.
-    pub fn agree(&self, shard: &Shard) -> bool {
+    pub fn are_confirmed_equal(&self, shard: &Shard) -> bool {
         self.agreed >= REQUIRED_MATCHES && self.holders.iter().eq(shard.replicas.keys())
     }
 

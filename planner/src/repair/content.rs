@@ -74,7 +74,7 @@ impl Sketch {
 }
 
 /// The digests of one point on every replica; `None` where the point is absent.
-pub type Values = BTreeMap<PeerId, Option<PointDigest>>;
+pub type ReplicaValues = BTreeMap<PeerId, Option<PointDigest>>;
 
 /// Whether two replicas hold the same value for a point. `None` is an absent point.
 pub fn same_value(one: Option<&PointDigest>, other: Option<&PointDigest>) -> bool {
@@ -85,13 +85,13 @@ pub fn same_value(one: Option<&PointDigest>, other: Option<&PointDigest>) -> boo
 }
 
 /// The peers whose replica has a different value for the point than `value`.
-fn dissenters(values: &Values, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
+fn dissenters(values: &ReplicaValues, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
     let differing = (values.iter()).filter(|(_, other)| !same_value(value, other.as_ref()));
     differing.map(|(peer, _)| *peer).collect()
 }
 
 /// Whether all replicas hold the same value for a point.
-pub fn agree(values: &Values) -> bool {
+pub fn all_replicas_agree(values: &ReplicaValues) -> bool {
     let mut all = values.values();
     all.any(|value| dissenters(values, value.as_ref()).is_empty())
 }
@@ -106,7 +106,7 @@ pub struct Majority {
 }
 
 /// The majority value of one point, if any.
-pub fn vote(values: &Values, witnesses: &Lineage) -> Option<Majority> {
+pub fn vote(values: &ReplicaValues, witnesses: &Lineage) -> Option<Majority> {
     let mut options = values.iter().map(|(peer, value)| Majority {
         source: *peer,
         outvoted: dissenters(values, value.as_ref()),
@@ -131,17 +131,17 @@ pub fn witnesses(view: &ClusterView, shard: &ShardRef, gaps: &ClockGaps) -> Line
     // An older controller records no lineage, but passes these marks on to a copy.
     let marked = replicas().filter(|(_, it)| it.missing_data > Some(MissingData::Unclear));
     let marked = marked.map(|(peer, _)| *peer).collect();
-    lineage.families.insert(marked);
+    lineage.copied_groups.insert(marked);
     // Without the write fence, a write that only a minority has may have been acknowledged.
     if !view.peers.values().all(|peer| peer.details.write_fence) {
-        lineage.families.extend(gaps.behind());
+        lineage.copied_groups.extend(gaps.replicas_behind());
     }
     lineage.retain(&replicas().map(|(peer, _)| *peer).collect());
     lineage
 }
 
 /// One replica for each distinct value that the replicas hold for a point.
-pub fn one_holder_of_each_value(values: &Values) -> impl Iterator<Item = PeerId> {
+pub fn one_holder_of_each_value(values: &ReplicaValues) -> impl Iterator<Item = PeerId> {
     values.iter().filter_map(|(peer, value)| {
         let mut earlier = values.range(..peer);
         let is_new = !earlier.any(|(_, other)| same_value(value.as_ref(), other.as_ref()));
@@ -157,7 +157,7 @@ pub struct Candidates<Id> {
 
 #[derive(Clone, Debug)]
 struct Candidate {
-    values: Values,
+    values: ReplicaValues,
     /// The number of consecutive reads that returned `values`, with no write pending between them.
     reads: u32,
 }
@@ -166,14 +166,14 @@ struct Candidate {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Confirmed<Id> {
     /// The points that differ.
-    pub differing: BTreeMap<Id, Values>,
+    pub differing: BTreeMap<Id, ReplicaValues>,
     /// The points for which writes or unoptimized segments make it impossible to tell whether the replicas agree.
     pub changing: BTreeSet<Id>,
 }
 
 impl<Id: Ord> Candidates<Id> {
     /// Starts with the points that differ in a first read.
-    pub fn new(differing: BTreeMap<Id, Values>) -> Self {
+    pub fn new(differing: BTreeMap<Id, ReplicaValues>) -> Self {
         let first = |(id, values)| (id, Candidate { values, reads: 1 });
         Self {
             points: differing.into_iter().map(first).collect(),
@@ -188,7 +188,7 @@ impl<Id: Ord> Candidates<Id> {
 
     /// Records the points that differ in another read of [`Self::to_reread`]. `drained` means that, since the previous
     /// read, every replica has applied all earlier writes, and that `prevent_unoptimized` is not hiding any points.
-    pub fn reread(&mut self, mut differing: BTreeMap<Id, Values>, drained: bool) {
+    pub fn reread(&mut self, mut differing: BTreeMap<Id, ReplicaValues>, drained: bool) {
         self.points.retain(|id, point| {
             let Some(values) = differing.remove(id) else {
                 return false;
@@ -233,8 +233,8 @@ struct Points {
 impl Points {
     fn add(&mut self, count: u64, ids: &[String], most_named: usize) {
         self.count += count;
-        let room = most_named.saturating_sub(self.named.len());
-        self.named.extend(ids.iter().take(room).cloned());
+        let capacity = most_named.saturating_sub(self.named.len());
+        self.named.extend(ids.iter().take(capacity).cloned());
     }
 }
 

@@ -11,10 +11,10 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::missing_writes::{self, Ticks};
+use crate::repair::missing_writes::{self, ClockTicks};
 
 /// The number of consecutive comparisons in which the same replicas must be behind to count as diverged.
-pub const LOOKS: u32 = 3;
+pub const COMPARISONS_TO_CONFIRM: u32 = 3;
 
 /// The replicas that have not seen the newest writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,8 +40,7 @@ pub enum DivergenceState {
 pub struct Change {
     /// The affected shard.
     pub shard: ShardRef,
-    /// The shard's new divergence state.
-    pub verdict: DivergenceState,
+    pub new_state: DivergenceState,
     /// Which of the shard's replicas are missing writes.
     pub difference: Difference,
 }
@@ -55,11 +54,11 @@ pub struct Divergence {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ShardState {
     /// Each replica's clock ticks in the previous comparison; `None` if that comparison was interrupted.
-    ticks: Option<BTreeMap<PeerId, Ticks>>,
+    ticks: Option<BTreeMap<PeerId, ClockTicks>>,
     differing: Difference,
     /// How many comparisons in a row found `differing`.
     streak: u32,
-    verdict: DivergenceState,
+    new_state: DivergenceState,
 }
 
 impl Divergence {
@@ -68,7 +67,7 @@ impl Divergence {
     pub fn record(
         &mut self,
         shard: &ShardRef,
-        ticks: Option<BTreeMap<PeerId, Ticks>>,
+        ticks: Option<BTreeMap<PeerId, ClockTicks>>,
     ) -> Option<Change> {
         let state = self.shards.entry(shard.clone()).or_default();
         let before = std::mem::replace(&mut state.ticks, ticks);
@@ -76,29 +75,29 @@ impl Divergence {
             state.streak = 0;
             return None;
         };
-        let behind = missing_writes::behind(before, now);
+        let behind = missing_writes::replicas_behind(before, now);
         state.streak = match (behind.is_empty(), behind == state.differing.behind) {
             (true, _) => 0,
             (false, true) => state.streak.saturating_add(1),
             (false, false) => 1,
         };
         state.differing = Difference { behind };
-        let verdict = match state.streak {
+        let new_state = match state.streak {
             0 => DivergenceState::Equal,
-            LOOKS.. => DivergenceState::Diverged,
+            COMPARISONS_TO_CONFIRM.. => DivergenceState::Diverged,
             // A shard stays diverged until a comparison finds its clocks equal.
-            _ => state.verdict.max(DivergenceState::Suspect),
+            _ => state.new_state.max(DivergenceState::Suspect),
         };
-        (std::mem::replace(&mut state.verdict, verdict) != verdict).then(|| Change {
+        (std::mem::replace(&mut state.new_state, new_state) != new_state).then(|| Change {
             shard: shard.clone(),
-            verdict,
+            new_state,
             difference: state.differing.clone(),
         })
     }
 
     /// The replicas that the last comparison found to be missing writes. They are marked as incomplete at once, because
     /// the next write with the same clock hides the gap.
-    pub fn behind(&self, shard: &ShardRef) -> Option<&BTreeSet<PeerId>> {
+    pub fn replicas_behind(&self, shard: &ShardRef) -> Option<&BTreeSet<PeerId>> {
         let state = self.shards.get(shard)?;
         (state.streak > 0).then_some(&state.differing.behind)
     }
@@ -106,7 +105,7 @@ impl Divergence {
     /// Whether any suspected divergence still needs further comparisons.
     pub fn is_undecided(&self) -> bool {
         let mut shards = self.shards.values();
-        shards.any(|state| (1..LOOKS).contains(&state.streak))
+        shards.any(|state| (1..COMPARISONS_TO_CONFIRM).contains(&state.streak))
     }
 
     /// Discards the previous ticks of these shards, so that comparison starts over. Their state is unchanged.
@@ -118,13 +117,13 @@ impl Divergence {
     }
 
     /// Forgets deleted shards.
-    pub fn keep(&mut self, exists: impl Fn(&ShardRef) -> bool) {
+    pub fn retain_shards(&mut self, exists: impl Fn(&ShardRef) -> bool) {
         self.shards.retain(|shard, _| exists(shard));
     }
 
     /// The shards that are in the given divergence state, each with the replicas that are behind.
     pub fn of(&self, verdict: DivergenceState) -> impl Iterator<Item = (&ShardRef, &Difference)> {
-        let of = move |(_, state): &(&ShardRef, &ShardState)| state.verdict == verdict;
+        let of = move |(_, state): &(&ShardRef, &ShardState)| state.new_state == verdict;
         let all = self.shards.iter().filter(of);
         all.map(|(shard, state)| (shard, &state.differing))
     }

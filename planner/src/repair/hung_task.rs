@@ -22,14 +22,14 @@ pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(P
 /// replicas on other eligible peers, and a majority of the voters must be alive without it.
 pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Option<TaskId> {
     let (peer, task) = hung_task(settings, view)?;
-    if changes_allowed(view).is_err() || view.unknown().is_some() {
+    if changes_allowed(view).is_err() || view.first_read_error().is_some() {
         return None;
     }
     let is_eligible = |peer: PeerId| view.peers.get(&peer).is_some_and(Peer::is_eligible);
     let safe = |collection: u32, others: usize| {
         // Require at least two other replicas: with only one, a single further failure would lose the shard.
-        let wanted = collection.saturating_sub(1).max(2);
-        others >= usize::try_from(wanted).unwrap_or(usize::MAX)
+        let desired = collection.saturating_sub(1).max(2);
+        others >= usize::try_from(desired).unwrap_or(usize::MAX)
     };
     let replaced = shards_on(view, peer).all(|name| {
         let collection = view.collection(&name.collection);
@@ -40,7 +40,7 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
                     .filter(|other| is_eligible(*other))
                     .count()
             });
-            collection.busy_with.is_none() && safe(collection.factor, others)
+            collection.busy_with.is_none() && safe(collection.replication_factor, others)
         })
     });
     let voters = view.peers.values().filter(|member| member.voter).count();

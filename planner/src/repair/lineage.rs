@@ -13,21 +13,21 @@ use crate::repair::cluster_view::{ClusterView, Collection, ReplicaState, Shard};
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lineage {
     /// Sets of replicas that a single fault may have affected together, while it spared the others.
-    pub families: BTreeSet<BTreeSet<PeerId>>,
+    pub copied_groups: BTreeSet<BTreeSet<PeerId>>,
     /// The replicas that may have been copied from any other one. They are no witness at all.
-    pub unknown: BTreeSet<PeerId>,
+    pub of_unknown_origin: BTreeSet<PeerId>,
 }
 
 impl Lineage {
     /// Whether all replicas are independent.
     pub fn is_empty(&self) -> bool {
-        self.families.is_empty() && self.unknown.is_empty()
+        self.copied_groups.is_empty() && self.of_unknown_origin.is_empty()
     }
 
     /// Records that the new replica on `to` is a copy of the one on `from`.
     pub fn copied(&mut self, from: PeerId, to: PeerId) {
-        if self.unknown.contains(&from) {
-            self.unknown.insert(to);
+        if self.of_unknown_origin.contains(&from) {
+            self.of_unknown_origin.insert(to);
             return;
         }
         let joined = |mut family: BTreeSet<PeerId>| {
@@ -36,23 +36,30 @@ impl Lineage {
             }
             family
         };
-        let families = std::mem::take(&mut self.families).into_iter().map(joined);
-        self.families = families.chain([[from, to].into()]).collect();
+        let families = std::mem::take(&mut self.copied_groups)
+            .into_iter()
+            .map(joined);
+        self.copied_groups = families.chain([[from, to].into()]).collect();
     }
 
     /// Forgets all but these replicas. A family of all replicas is forgotten too: damage that they share makes no
     /// replica differ, so it explains no vote.
     pub fn retain(&mut self, replicas: &BTreeSet<PeerId>) {
-        let families = self.families.iter().map(|family| family & replicas);
+        let families = self.copied_groups.iter().map(|family| family & replicas);
         let is_part = |family: &BTreeSet<PeerId>| (2..replicas.len()).contains(&family.len());
-        self.families = families.filter(is_part).collect();
-        self.unknown.retain(|peer| replicas.contains(peer));
+        self.copied_groups = families.filter(is_part).collect();
+        self.of_unknown_origin
+            .retain(|peer| replicas.contains(peer));
     }
 
     /// Whether these replicas are at least two witnesses, so that no single fault explains a value that they share.
     pub fn are_independent(&self, replicas: &BTreeSet<PeerId>) -> bool {
-        let known = replicas - &self.unknown;
-        known.len() > 1 && !self.families.iter().any(|family| known.is_subset(family))
+        let known = replicas - &self.of_unknown_origin;
+        known.len() > 1
+            && !self
+                .copied_groups
+                .iter()
+                .any(|family| known.is_subset(family))
     }
 }
 
@@ -115,7 +122,7 @@ impl LineageTracker {
             (before.get(peer).zip(restarts.get(peer))).is_some_and(|(before, now)| now > before)
         };
         let mut disturbed = Vec::new();
-        for (collection_name, collection) in view.known() {
+        for (collection_name, collection) in view.readable_collections() {
             for (id, shard) in &collection.shards {
                 let name = ShardRef {
                     collection: collection_name.clone(),
@@ -161,7 +168,7 @@ impl LineageTracker {
                 Some(Stage::Filled) => !is_active,
             };
             if is_dead || is_unknown {
-                lineage.unknown.insert(*peer);
+                lineage.of_unknown_origin.insert(*peer);
             }
             let now = match is_active || is_dead {
                 true => Stage::Filled,
@@ -189,6 +196,6 @@ fn record_transfer(
 ) {
     match stages.entry(to).or_insert(Stage::Arriving) {
         Stage::Arriving => lineage.copied(from, to),
-        Stage::Filled => drop(lineage.unknown.insert(to)),
+        Stage::Filled => drop(lineage.of_unknown_origin.insert(to)),
     }
 }

@@ -34,7 +34,7 @@ pub enum Liveness {
     /// contradicts it.
     Dead {
         /// The signals that confirm the failure.
-        witnesses: BTreeSet<DeathWitness>,
+        witnesses: BTreeSet<DeathEvidence>,
         /// How long the peer has been continuously confirmed dead.
         lasted: Duration,
     },
@@ -49,7 +49,7 @@ impl Liveness {
 
 /// An independent signal, observed in this iteration, that confirms that an unreachable peer is dead.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum DeathWitness {
+pub enum DeathEvidence {
     /// The heartbeat of the peer's task in the store has stopped.
     #[display("its heartbeat has stopped")]
     HeartbeatStopped,
@@ -69,19 +69,19 @@ pub enum UnsureReason {
     TooSoon,
     /// The probe failed because of a local error.
     #[display("this task could not probe it: {_0}")]
-    CouldNotAsk(String),
+    NotProbed(String),
     /// Something responds at the peer's address, but the response is not usable.
     #[display("its address returns an unexpected response: {_0}")]
     Unreadable(String),
     /// The peer's task recently updated its heartbeat in the store.
     #[display("it still writes heartbeats to the store")]
-    HeartbeatMoves,
+    HeartbeatAdvances,
     /// Another member reports that it can reach the peer.
     #[display("peer {_0} can still reach it")]
-    HeardBy(PeerId),
+    ReachableFrom(PeerId),
     /// No second signal confirms the failure.
     #[display("neither its heartbeat nor DNS confirms that it is dead")]
-    NoWitness,
+    NoEvidence,
 }
 
 impl fmt::Display for Liveness {

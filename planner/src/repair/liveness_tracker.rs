@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::PeerId;
 use crate::observed::Observed;
-use crate::repair::liveness::{DeathWitness, Liveness, UnsureReason};
+use crate::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
 use crate::repair::settings::ControllerSettings;
 use crate::settings::DNS_ANSWERS;
 
@@ -16,10 +16,10 @@ use crate::settings::DNS_ANSWERS;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerObservation {
     /// The result of probing the peer's Qdrant. Only a response with this peer id counts.
-    pub qdrant: PeerAnswer,
+    pub qdrant: ProbeResult,
     /// The result of probing the peer's entrypoint. Only a response with this peer id counts: a task that rejoined
     /// under another id is a different peer.
-    pub pid1: PeerAnswer,
+    pub entrypoint: ProbeResult,
     /// The sequence number of the task's latest heartbeat in the store; `Known(None)` if it has no record.
     pub heartbeat: Observed<Option<u64>>,
     /// Whether this iteration's DNS response lists the peer's address.
@@ -27,14 +27,12 @@ pub struct PeerObservation {
     /// Whether another task, or another peer id of this cluster, responded at the peer's address.
     pub address_taken: Observed<bool>,
     /// A member that reports that it can reach this peer.
-    pub heard_by: Option<PeerId>,
+    pub reachable_from: Option<PeerId>,
 }
 
-/// The result of probing a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PeerAnswer {
-    /// The peer responded.
-    Answers,
+pub enum ProbeResult {
+    Responds,
     /// Nothing responded.
     Unreachable,
     /// The probe failed because of a local error, described here.
@@ -180,7 +178,7 @@ impl PeerTimers {
         step: Duration,
         seen: &PeerObservation,
     ) -> Liveness {
-        if seen.qdrant == PeerAnswer::Answers {
+        if seen.qdrant == ProbeResult::Responds {
             (
                 self.qdrant_down,
                 self.unreachable,
@@ -191,7 +189,7 @@ impl PeerTimers {
         }
         self.qdrant_down += step;
         let lasted = self.qdrant_down;
-        if seen.pid1 == PeerAnswer::Answers {
+        if seen.entrypoint == ProbeResult::Responds {
             (self.unreachable, self.unidentified, self.dead) = Default::default();
             return Liveness::Hung { lasted };
         }
@@ -216,16 +214,16 @@ impl PeerTimers {
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
-    ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
+    ) -> Result<BTreeSet<DeathEvidence>, UnsureReason> {
         let mut unknown_responder = None;
-        for answer in [&seen.qdrant, &seen.pid1] {
+        for answer in [&seen.qdrant, &seen.entrypoint] {
             match answer {
-                PeerAnswer::NotProbed(why) => {
+                ProbeResult::NotProbed(why) => {
                     (self.unreachable, self.unidentified) = Default::default();
-                    return Err(UnsureReason::CouldNotAsk(why.clone()));
+                    return Err(UnsureReason::NotProbed(why.clone()));
                 }
-                PeerAnswer::Unreadable(why) => unknown_responder = Some(why),
-                PeerAnswer::Answers | PeerAnswer::Unreachable => {}
+                ProbeResult::Unreadable(why) => unknown_responder = Some(why),
+                ProbeResult::Responds | ProbeResult::Unreachable => {}
             }
         }
         self.unidentified += step;
@@ -233,8 +231,8 @@ impl PeerTimers {
             Some(_) => Duration::ZERO,
             None => self.unreachable + step,
         };
-        if let Some(peer) = seen.heard_by {
-            return Err(UnsureReason::HeardBy(peer));
+        if let Some(peer) = seen.reachable_from {
+            return Err(UnsureReason::ReachableFrom(peer));
         }
         if let Some(why) = unknown_responder {
             return self.unknown_responder(settings, seen, why);
@@ -245,19 +243,19 @@ impl PeerTimers {
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
         let taken = seen.address_taken == Observed::Known(true);
         if heartbeats && self.heartbeat_age < settings.dead_timeout {
-            return Err(UnsureReason::HeartbeatMoves);
+            return Err(UnsureReason::HeartbeatAdvances);
         }
         let absent = self.absent_lately(seen) && self.absent_complete;
-        let witnesses: BTreeSet<DeathWitness> = [
-            (heartbeats, DeathWitness::HeartbeatStopped),
-            (absent, DeathWitness::NotInDns),
-            (taken, DeathWitness::AddressTaken),
+        let witnesses: BTreeSet<DeathEvidence> = [
+            (heartbeats, DeathEvidence::HeartbeatStopped),
+            (absent, DeathEvidence::NotInDns),
+            (taken, DeathEvidence::AddressTaken),
         ]
         .into_iter()
         .filter_map(|(confirmed, witness)| confirmed.then_some(witness))
         .collect();
         match witnesses.is_empty() {
-            true => Err(UnsureReason::NoWitness),
+            true => Err(UnsureReason::NoEvidence),
             false => Ok(witnesses),
         }
     }
@@ -269,15 +267,15 @@ impl PeerTimers {
         settings: &ControllerSettings,
         seen: &PeerObservation,
         why: &str,
-    ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
+    ) -> Result<BTreeSet<DeathEvidence>, UnsureReason> {
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
         let lasted = self
             .heartbeat_age
             .min(self.unidentified)
             .min(self.not_in_dns);
-        let stopped = heartbeats && lasted >= settings.lost_copy_timeout;
+        let stopped = heartbeats && lasted >= settings.lost_replica_timeout;
         match stopped && self.absent_lately(seen) {
-            true => Ok([DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into()),
+            true => Ok([DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into()),
             false => Err(UnsureReason::Unreadable(why.to_owned())),
         }
     }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use crate::ids::{PeerId, TaskId};
 use crate::names::ShardRef;
-use crate::records::{DrainOrder, Grant};
+use crate::records::{Admission, DrainOrder};
 use crate::repair::action::RepairAction;
+use crate::repair::cluster_counts::ClusterCounts;
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::facts::ClusterCounts;
-use crate::repair::guard::blocks;
+use crate::repair::guard::blocks_deployment;
 use crate::repair::liveness::Liveness;
 use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
@@ -30,7 +30,7 @@ const COLLECTION_CHANGES_EXPECTED: Duration = Duration::from_secs(5);
 /// The controller's state between iterations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
-    asked: Vec<PendingAction>,
+    requested: Vec<PendingAction>,
     failures: BTreeMap<RepairAction, Failures>,
     alive: usize,
     since_loss: Duration,
@@ -55,7 +55,7 @@ pub struct ControllerMemory {
 /// The controller's outstanding permission for a task, its age, and the time since that task was last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Granted {
-    grant: Grant,
+    grant: Admission,
     age: Duration,
     unseen: Duration,
 }
@@ -76,7 +76,7 @@ pub struct Failures {
     /// Consecutive failures.
     pub count: u32,
     /// The remaining backoff.
-    pub left: Duration,
+    pub backoff_left: Duration,
     idle: Duration,
 }
 
@@ -111,16 +111,21 @@ impl ControllerMemory {
         {
             self.away = self.away.saturating_add(step);
         }
-        let blocked = alive == self.alive && stay.any(|peer| blocks(view, peer));
+        let blocked = alive == self.alive && stay.any(|peer| blocks_deployment(view, peer));
         self.blocked = blocked.then(|| lasted(self.blocked, step));
         self.since_loss = match alive < self.alive {
             true => Duration::ZERO,
             false => self.since_loss.saturating_add(step),
         };
         self.alive = alive;
-        let more = view.limit().is_some_and(|limit| alive > limit);
+        let more = view
+            .enforced_task_count()
+            .is_some_and(|limit| alive > limit);
         self.surplus = more.then(|| lasted(self.surplus, step));
-        if view.limit().is_some_and(|limit| view.peers.len() <= limit) {
+        if view
+            .enforced_task_count()
+            .is_some_and(|limit| view.peers.len() <= limit)
+        {
             self.not_stopped_by_ecs.clear();
         }
         self.observe_orders(step, view);
@@ -130,30 +135,33 @@ impl ControllerMemory {
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
             // Do not advance the idle timer while the action is being retried, however long the attempt takes.
-            if failures.left.is_zero() && !tried.contains(action) {
+            if failures.backoff_left.is_zero() && !tried.contains(action) {
                 failures.idle = failures.idle.saturating_add(step);
             }
-            failures.left = failures.left.saturating_sub(step);
+            failures.backoff_left = failures.backoff_left.saturating_sub(step);
         }
         // Forget the failures of an action that has not been retried for the maximum backoff.
         self.failures
             .retain(|_, failures| failures.idle < settings.backoff_longest);
-        for asked in std::mem::take(&mut self.asked) {
-            let left = self.follow(settings, step, view, asked);
-            self.asked.extend(left);
+        for requested in std::mem::take(&mut self.requested) {
+            let left = self.follow(settings, step, view, requested);
+            self.requested.extend(left);
         }
     }
 
     /// The actions in progress: pending requests, and the current drain until its task has stopped.
     fn tried(&self) -> Vec<RepairAction> {
-        let asked = self.asked.iter().map(|asked| asked.action.clone());
+        let requested = self
+            .requested
+            .iter()
+            .map(|requested| requested.action.clone());
         let leaving = self.leaving.as_ref().map(|(leaving, ..)| {
             RepairAction::Drain(DrainOrder {
                 released: false,
                 ..leaving.clone()
             })
         });
-        asked.chain(leaving).collect()
+        requested.chain(leaving).collect()
     }
 
     fn observe_targets(&mut self, step: Duration) {
@@ -161,7 +169,7 @@ impl ControllerMemory {
             *since = since.saturating_add(step);
             *since < MEASURED_WITHIN
         });
-        let requested = self.asked.iter().filter_map(|it| it.action.transfer());
+        let requested = self.requested.iter().filter_map(|it| it.action.transfer());
         (self.received).extend(requested.map(|(.., to)| (to, Duration::ZERO)));
     }
 
@@ -192,7 +200,7 @@ impl ControllerMemory {
             *since = since.saturating_add(step);
         }
         // A short transfer can start and finish between two iterations, so requested transfers count too.
-        let requested = self.asked.iter().filter_map(|it| it.action.transfer());
+        let requested = self.requested.iter().filter_map(|it| it.action.transfer());
         let requested = requested.map(|(shard, _, to)| (shard, to));
         let running = self.transfers.keys().map(|(shard, _, to)| (shard, *to));
         for (shard, to) in requested.chain(running) {
@@ -200,13 +208,13 @@ impl ControllerMemory {
         }
         self.reloaded.retain(|(shard, peer), _| {
             let peer = view.peers.get(peer);
-            peer.is_some_and(|peer| peer.details.health.unloaded.contains(shard))
+            peer.is_some_and(|peer| peer.details.health.unloaded_replicas.contains(shard))
         });
     }
 
     fn observe_orders(&mut self, step: Duration, view: &ClusterView) {
         let service = &view.service;
-        self.granted = service.orders.grant.as_ref().map(|grant| {
+        self.granted = service.orders.admission.as_ref().map(|grant| {
             let before = self.granted.take().filter(|before| before.grant == *grant);
             let present = service.waiting_tasks.contains_key(&grant.task)
                 || view.peer_of(&grant.task).is_some();
@@ -224,7 +232,7 @@ impl ControllerMemory {
                 grant: grant.clone(),
             }
         });
-        self.leaving = service.orders.leaving.as_ref().map(|leaving| {
+        self.leaving = service.orders.drain.as_ref().map(|leaving| {
             let before = self.leaving.take().filter(|(before, ..)| before == leaving);
             let present = service.waiting_tasks.contains_key(&leaving.task)
                 || view.peers.contains_key(&leaving.peer);
@@ -237,10 +245,10 @@ impl ControllerMemory {
                 if present { Duration::ZERO } else { unseen },
             )
         });
-        let busy = !self.asked.is_empty() || !self.transfers.is_empty();
+        let busy = !self.requested.is_empty() || !self.transfers.is_empty();
         let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
-        let asked = service.complete && view.peers.values().any(waits);
-        self.repair_stalled = match asked
+        let requested = service.reached_initial_size && view.peers.values().any(waits);
+        self.repair_stalled = match requested
             && !busy
             && first_under_replicated(view, &ClusterCounts::of(view)).is_some()
         {
@@ -254,49 +262,50 @@ impl ControllerMemory {
         settings: &ControllerSettings,
         step: Duration,
         view: &ClusterView,
-        mut asked: PendingAction,
+        mut requested: PendingAction,
     ) -> Option<PendingAction> {
-        asked.age = asked.age.saturating_add(step);
-        let late = asked.age >= settings.appear_timeout;
-        let stalled = asked.age >= settings.stall_timeout;
-        let missed = asked.action.transfer().is_some() && asked.age >= TRANSFER_VISIBLE_TIMEOUT;
-        match progress(view, &asked.action) {
+        requested.age = requested.age.saturating_add(step);
+        let late = requested.age >= settings.appear_timeout;
+        let stalled = requested.age >= settings.stall_timeout;
+        let missed =
+            requested.action.transfer().is_some() && requested.age >= TRANSFER_VISIBLE_TIMEOUT;
+        match progress(view, &requested.action) {
             Progress::Done => {
-                self.failures.remove(&asked.action);
+                self.failures.remove(&requested.action);
                 None
             }
             Progress::Running => {
-                asked.seen = true;
-                asked.age = Duration::ZERO;
-                Some(asked)
+                requested.seen = true;
+                requested.age = Duration::ZERO;
+                Some(requested)
             }
             // A transfer whose source or target is dead will never appear, so fail it without waiting.
-            Progress::Unseen
-                if asked.seen
+            Progress::NotVisibleYet
+                if requested.seen
                     || late
                     || missed
-                    || source_or_target_is_dead(view, &asked.action) =>
+                    || source_or_target_is_dead(view, &requested.action) =>
             {
-                self.fail(settings, &asked.action);
+                self.record_failure(settings, &requested.action);
                 None
             }
             // The outcome cannot be determined, so eventually stop tracking the action without counting a failure.
-            Progress::Unknown if late && (!asked.seen || stalled) => None,
-            Progress::Unseen | Progress::Unknown => Some(asked),
+            Progress::Unknown if late && (!requested.seen || stalled) => None,
+            Progress::NotVisibleYet | Progress::Unknown => Some(requested),
         }
     }
 
     /// Starts tracking an action that Qdrant has accepted, alongside any others. Aborting one of the controller's own
     /// transfers counts as a failure of the action that started it.
-    pub fn begin(&mut self, settings: &ControllerSettings, action: RepairAction) {
-        if let (RepairAction::Withdraw(grant), Some(granted)) = (&action, &self.granted)
-            && granted.age >= settings.grant_timeout
+    pub fn record_requested(&mut self, settings: &ControllerSettings, action: RepairAction) {
+        if let (RepairAction::WithdrawAdmission(grant), Some(granted)) = (&action, &self.granted)
+            && granted.age >= settings.admission_timeout
         {
             // The permission expired unused: back off so that another task gets a turn first.
-            self.fail(settings, &RepairAction::Grant(grant.clone()));
+            self.record_failure(settings, &RepairAction::Admit(grant.clone()));
         }
         if let RepairAction::EndDrain(leaving) = &action {
-            if leaving.released && self.leaving().0 >= settings.release_timeout {
+            if leaving.released && self.drain_timers().0 >= settings.release_timeout {
                 self.not_stopped_by_ecs.retain(|task| *task != leaving.task);
                 self.not_stopped_by_ecs.push(leaving.task.clone());
             }
@@ -304,14 +313,14 @@ impl ControllerMemory {
                 released: false,
                 ..leaving.clone()
             };
-            self.fail(settings, &RepairAction::Drain(again));
+            self.record_failure(settings, &RepairAction::Drain(again));
         }
-        let mut ended = self.asked.iter();
-        if let Some(ended) = ended.position(|asked| aborts(&action, &asked.action)) {
-            let ended = self.asked.swap_remove(ended);
-            self.fail(settings, &ended.action);
+        let mut ended = self.requested.iter();
+        if let Some(ended) = ended.position(|requested| aborts(&action, &requested.action)) {
+            let ended = self.requested.swap_remove(ended);
+            self.record_failure(settings, &ended.action);
         }
-        self.asked.push(PendingAction {
+        self.requested.push(PendingAction {
             action,
             age: Duration::ZERO,
             seen: false,
@@ -319,40 +328,40 @@ impl ControllerMemory {
     }
 
     /// Records that an action was rejected or its outcome is unknown, and applies exponential backoff.
-    pub fn fail(&mut self, settings: &ControllerSettings, action: &RepairAction) {
+    pub fn record_failure(&mut self, settings: &ControllerSettings, action: &RepairAction) {
         let failures = self.failures.entry(action.clone()).or_default();
         let doublings = failures.count.min(16);
         failures.count = failures.count.saturating_add(1);
         failures.idle = Duration::ZERO;
-        failures.left = settings
+        failures.backoff_left = settings
             .backoff_first
             .saturating_mul(1 << doublings)
             .min(settings.backoff_longest);
     }
 
     /// The actions that have failed at least this many times in a row.
-    pub(crate) fn failing(&self, times: u32) -> impl Iterator<Item = &RepairAction> {
+    pub(crate) fn failing_actions(&self, times: u32) -> impl Iterator<Item = &RepairAction> {
         let all = self.failures.iter();
         all.filter(move |(_, failures)| failures.count >= times)
             .map(|(action, _)| action)
     }
 
     /// A requested action whose effect is not visible yet. No new action starts until the effect is visible.
-    pub fn unseen(&self) -> Option<(&RepairAction, Duration)> {
-        let unseen = self.asked.iter().find(|asked| !asked.seen)?;
+    pub fn unconfirmed_action(&self) -> Option<(&RepairAction, Duration)> {
+        let unseen = self.requested.iter().find(|requested| !requested.seen)?;
         Some((&unseen.action, unseen.age))
     }
 
     /// Whether any requested action has not finished.
     pub fn is_busy(&self) -> bool {
-        !self.asked.is_empty()
+        !self.requested.is_empty()
     }
 
     /// The controller's transfers that were running when last observed but could not be observed in this iteration.
-    pub fn hidden(&self) -> impl Iterator<Item = (&RepairAction, Duration)> {
-        let asked = self.asked.iter();
-        let hidden = asked.filter(|asked| asked.seen && !asked.age.is_zero());
-        hidden.map(|asked| (&asked.action, asked.age))
+    pub fn unobserved_transfers(&self) -> impl Iterator<Item = (&RepairAction, Duration)> {
+        let requested = self.requested.iter();
+        let hidden = requested.filter(|requested| requested.seen && !requested.age.is_zero());
+        hidden.map(|requested| (&requested.action, requested.age))
     }
 
     /// Whether one of this peer's transfers has run for at least `replacement_wait`. Replicas that are queued for the
@@ -370,19 +379,19 @@ impl ControllerMemory {
     }
 
     /// The failure record of this action while it is backing off; otherwise `None`.
-    pub fn resting(&self, action: &RepairAction) -> Option<Failures> {
+    pub fn backoff_of(&self, action: &RepairAction) -> Option<Failures> {
         let failures = self.failures.get(action)?;
-        (!failures.left.is_zero()).then_some(*failures)
+        (!failures.backoff_left.is_zero()).then_some(*failures)
     }
 
     /// The age of the outstanding permission, and the time since its task was last seen.
-    pub(crate) fn grant(&self) -> (Duration, Duration) {
+    pub(crate) fn admission_timers(&self) -> (Duration, Duration) {
         let granted = self.granted.as_ref();
         granted.map_or_else(Default::default, |granted| (granted.age, granted.unseen))
     }
 
     /// The time since the drain order last changed, and the time since its task was last seen.
-    pub(crate) fn leaving(&self) -> (Duration, Duration) {
+    pub(crate) fn drain_timers(&self) -> (Duration, Duration) {
         let leaving = self.leaving.as_ref();
         leaving.map_or_else(Default::default, |(_, age, unseen)| (*age, *unseen))
     }
@@ -398,22 +407,22 @@ impl ControllerMemory {
     }
 
     /// How long the cluster has had more tasks than desired.
-    pub fn surplus(&self) -> Duration {
+    pub fn surplus_for(&self) -> Duration {
         self.surplus.unwrap_or_default()
     }
 
     /// How long tasks have reported that they block a deployment, with no change in the number of eligible peers.
-    pub fn blocked(&self) -> Duration {
+    pub fn deployment_blocked_for(&self) -> Duration {
         self.blocked.unwrap_or_default()
     }
 
     /// How long the number of eligible peers has been stable with no transfer in progress.
-    pub fn steady(&self) -> Duration {
+    pub fn stable_for(&self) -> Duration {
         self.steady
     }
 
     /// The total time during which at least one peer was not alive.
-    pub(crate) fn away(&self) -> Duration {
+    pub(crate) fn time_with_peer_down(&self) -> Duration {
         self.away
     }
 
@@ -431,7 +440,7 @@ fn lasted(before: Option<Duration>, step: Duration) -> Duration {
 /// Whether the source or the target of this transfer is dead.
 fn source_or_target_is_dead(view: &ClusterView, action: &RepairAction) -> bool {
     let transfer = action.transfer();
-    transfer.is_some_and(|(_, from, to)| view.dead(from) || view.dead(to))
+    transfer.is_some_and(|(_, from, to)| view.is_dead(from) || view.is_dead(to))
 }
 
 /// Whether `action` aborts the transfer that `transfer` started.

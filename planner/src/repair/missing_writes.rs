@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::PeerId;
 
 /// The newest write number (tick) that a replica has seen for each Qdrant clock, keyed by peer and clock id.
-pub type Ticks = BTreeMap<(PeerId, u32), u64>;
+pub type ClockTicks = BTreeMap<(PeerId, u32), u64>;
 
 /// The kind of data that a replica is missing, from the weakest evidence to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,12 +42,15 @@ pub type ComparedReplicas = BTreeMap<PeerId, Option<MissingData>>;
 
 /// The replicas that are missing writes, because they have an older clock tick than another replica. A clock that
 /// advanced on any replica between the two reads is ignored; the other clocks are conclusive even under write load.
-pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> BTreeSet<PeerId> {
+pub fn replicas_behind(
+    before: &BTreeMap<PeerId, ClockTicks>,
+    now: &BTreeMap<PeerId, ClockTicks>,
+) -> BTreeSet<PeerId> {
     let clocks: BTreeSet<_> = now.values().flat_map(BTreeMap::keys).collect();
     let mut behind = BTreeSet::new();
     for clock in clocks {
-        let of = |read: &BTreeMap<PeerId, Ticks>| -> BTreeMap<PeerId, u64> {
-            let tick = |ticks: &Ticks| ticks.get(clock).copied().unwrap_or(0);
+        let of = |read: &BTreeMap<PeerId, ClockTicks>| -> BTreeMap<PeerId, u64> {
+            let tick = |ticks: &ClockTicks| ticks.get(clock).copied().unwrap_or(0);
             read.iter().map(|(peer, all)| (*peer, tick(all))).collect()
         };
         let ticks = of(now);
@@ -67,9 +70,9 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
 /// same points but stay one tick apart, so none needs replacing. If the write was not retried, content comparison finds
 /// the difference.
 pub fn without_interrupted_writes(
-    mut replicas: BTreeMap<PeerId, Ticks>,
-) -> BTreeMap<PeerId, Ticks> {
-    let mut newest = Ticks::new();
+    mut replicas: BTreeMap<PeerId, ClockTicks>,
+) -> BTreeMap<PeerId, ClockTicks> {
+    let mut newest = ClockTicks::new();
     for (clock, tick) in replicas.values().flatten() {
         let known = newest.entry(*clock).or_default();
         *known = (*known).max(*tick);
@@ -86,7 +89,7 @@ pub fn without_interrupted_writes(
 
 /// The marks for the replicas that are `behind`. If most replicas are, none is marked: a write that only a minority
 /// has was most likely never acknowledged.
-pub fn lacking(behind: &BTreeSet<PeerId>, replicas: usize) -> ComparedReplicas {
+pub fn marks_for_lagging(behind: &BTreeSet<PeerId>, replicas: usize) -> ComparedReplicas {
     let marked = behind.iter().filter(|_| behind.len() * 2 <= replicas);
     marked
         .map(|peer| (*peer, Some(MissingData::Writes)))
@@ -94,7 +97,7 @@ pub fn lacking(behind: &BTreeSet<PeerId>, replicas: usize) -> ComparedReplicas {
 }
 
 /// Updates the replicas marked as incomplete after a comparison. Equal content ends every mark.
-pub fn remember(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
+pub fn update_marks(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
     let mut all = known.clone();
     all.retain(|peer, _| found.get(peer) != Some(&None));
     for (peer, lack) in found {

@@ -13,16 +13,16 @@
 //! | [`action`] | the possible actions and their reasons |
 //! | [`mod@transfer_method`] | the choice of shard transfer method |
 //! | [`mod@plan`] | the choice of the next actions |
-//! | [`waiting`] | the reasons why an action must wait |
+//! | [`wait_reason`] | the reasons why an action must wait |
 //! | [`shortage`] | the disk space or memory that is missing for replicas |
 //! | [`memory`] | pending actions, backoff after failures, and timers |
-//! | [`measure`] | the termination measure that every action decreases |
-//! | [`concerns`] | alarms for lost shards and stuck repairs |
+//! | [`remaining_work`] | the termination measure that every action decreases |
+//! | [`alarms`] | alarms for lost shards and stuck repairs |
 //! | [`divergence`], [`content`] | Active replicas that differ in their clocks, or in their points |
 //! | [`missing_writes`], [`clock_gaps`] | which replicas are missing writes, and which writes are still in flight |
 //! | [`lineage`] | which replicas were copied from each other |
 //! | [`saved_points`] | when the values that a repair has saved expire, and may be put back |
-//! | [`extra_copies`] | extra replicas left after a replaced one came back |
+//! | [`extra_replicas`] | extra replicas left after a replaced one came back |
 //! | [`may_be_unready()`] | which task with a hung Qdrant may report unready |
 //! | [`report`] | the summary of one iteration, for status output and metrics |
 //!
@@ -30,31 +30,31 @@
 //! concurrent changes to one shard. `tests/repair` checks these invariants.
 
 pub mod action;
+pub mod alarms;
 pub mod clock_gaps;
 pub mod cluster_view;
-pub mod concerns;
 pub mod content;
 pub mod divergence;
-pub mod extra_copies;
+pub mod extra_replicas;
 pub mod guard;
 pub mod lineage;
 pub mod liveness;
 pub mod liveness_tracker;
-pub mod measure;
 pub mod memory;
 pub mod missing_writes;
+pub mod peer_capacity;
 pub mod plan;
 pub mod refusal;
+pub mod remaining_work;
 pub mod report;
-pub mod room;
 pub mod saved_points;
 pub mod settings;
 pub mod shortage;
 pub mod transfer_method;
 pub mod under_replication;
-pub mod waiting;
+pub mod wait_reason;
 
-mod facts;
+mod cluster_counts;
 mod hung_task;
 mod placement;
 mod plan_builder;
@@ -66,6 +66,6 @@ mod transfer_limits;
 mod workload;
 
 pub use action::PlannedAction;
-pub(crate) use facts::moves_wait_for_sizes;
+pub(crate) use cluster_counts::moves_wait_for_sizes;
 pub use hung_task::{hung_task, may_be_unready};
 pub use plan::{RepairPlan, plan_permissions, plan_repairs};

@@ -9,10 +9,10 @@ use core::cmp::Reverse;
 
 use crate::ids::PeerId;
 use crate::names::CollectionName;
+use crate::repair::cluster_counts::{ClusterCounts, PeerLoad};
 use crate::repair::cluster_view::{ClusterView, Shard};
-use crate::repair::facts::{ClusterCounts, PeerLoad};
-use crate::repair::room::{Reserve, Rooms, Shortfall, Size};
-use crate::repair::shard_health::crowd;
+use crate::repair::peer_capacity::{PeerCapacities, Reserve, Shortfall, Size};
+use crate::repair::shard_health::replicas_per_zone;
 
 /// A candidate peer for a new replica.
 #[derive(Clone, Copy, Debug)]
@@ -34,16 +34,16 @@ impl ReplicaTarget {
 
 /// The peers that may have room for a replica of this shard, best first. `without` is a peer whose replica will be
 /// removed.
-pub(crate) fn places(
+pub(crate) fn candidate_targets(
     view: &ClusterView,
     facts: &ClusterCounts<'_>,
-    rooms: &Rooms,
+    capacities: &PeerCapacities,
     (name, shard): (&CollectionName, &Shard),
     without: Option<PeerId>,
     reserve: Reserve,
 ) -> Vec<ReplicaTarget> {
     let size = Size::of(shard).unwrap_or_default();
-    let crowd = crowd(view, shard, without);
+    let crowd = replicas_per_zone(view, shard, without);
     let crowded = |candidate: &PeerLoad<'_>| {
         let in_zone = crowd.get(&candidate.zone).copied().unwrap_or(0);
         match candidate.zone {
@@ -51,14 +51,15 @@ pub(crate) fn places(
             None => in_zone.max(1),
         }
     };
-    let mut places: Vec<_> = rooms
+    let mut places: Vec<_> = capacities
         .iter()
-        .filter(|(peer, room)| {
-            room.certain_shortfall(size, reserve).is_none() && !shard.replicas.contains_key(peer)
+        .filter(|(peer, capacity)| {
+            capacity.certain_shortfall(size, reserve).is_none()
+                && !shard.replicas.contains_key(peer)
         })
-        .filter_map(|(peer, room)| Some((facts.eligible.get(peer)?, room)))
-        .map(|(candidate, room)| {
-            let tight = room.certain_shortfall(size, Reserve::Normal).is_some();
+        .filter_map(|(peer, capacity)| Some((facts.eligible.get(peer)?, capacity)))
+        .map(|(candidate, capacity)| {
+            let tight = capacity.certain_shortfall(size, Reserve::Normal).is_some();
             let place = ReplicaTarget {
                 peer: candidate.peer,
                 crowd: crowded(candidate),
@@ -100,14 +101,14 @@ pub(crate) fn sources(
 /// The smallest shortfall among the `suitable` peers without a replica of this shard; `None` if there is no such peer
 /// or one may have room.
 pub(crate) fn closest_fit(
-    rooms: &Rooms,
+    capacities: &PeerCapacities,
     shard: &Shard,
     reserve: Reserve,
     suitable: impl Fn(PeerId) -> bool,
 ) -> Option<Shortfall> {
     let size = Size::of(shard).unwrap_or_default();
-    let targets = rooms.iter();
+    let targets = capacities.iter();
     let targets = targets.filter(|(id, _)| !shard.replicas.contains_key(id) && suitable(**id));
-    let shortfalls = targets.map(|(_, room)| room.certain_shortfall(size, reserve));
+    let shortfalls = targets.map(|(_, capacity)| capacity.certain_shortfall(size, reserve));
     shortfalls.min().flatten()
 }

@@ -42,7 +42,7 @@ use crate::repair::refusal::Refusal;
 use crate::repair::report::{ClusterReport, report};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::steps;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 /// The decisions of one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct RepairPlan {
     /// The action that would run if changes were not blocked, and the reason why they are blocked.
     pub withheld: Option<(PlannedAction, Refusal)>,
     /// The reasons why other actions must wait.
-    pub waiting_on: Vec<Waiting>,
+    pub waiting_on: Vec<WaitReason>,
     /// A summary of the cluster's health.
     pub report: ClusterReport,
 }
@@ -85,8 +85,8 @@ fn planned(
 ) -> RepairPlan {
     let mut builder = PlanBuilder::new(settings, memory, view, repairs_disabled);
     steps::report_unknowns(&mut builder);
-    match memory.unseen() {
-        Some((action, age)) => builder.wait(Waiting::Unseen {
+    match memory.unconfirmed_action() {
+        Some((action, age)) => builder.wait(WaitReason::ActionNotVisibleYet {
             action: action.clone(),
             age,
         }),
@@ -95,17 +95,20 @@ fn planned(
         }
     }
     let shortages = builder.shortages.totals();
-    builder.waiting.extend(shortages.map(Waiting::NoRoom));
+    builder
+        .waiting
+        .extend(shortages.map(WaitReason::NoCapacity));
     let mut plan = RepairPlan {
         actions: Vec::new(),
         withheld: None,
         waiting_on: builder.waiting,
-        report: report(settings, view, &builder.facts),
+        report: report(settings, view, &builder.counts),
     };
-    match (guard::changes_allowed(view), builder.chosen) {
+    match (guard::changes_allowed(view), builder.actions) {
         (Ok(()), chosen) => plan.actions.extend(chosen),
         (Err(why), chosen) => {
-            plan.waiting_on.insert(0, Waiting::Closed(why.clone()));
+            plan.waiting_on
+                .insert(0, WaitReason::AllChangesBlocked(why.clone()));
             plan.withheld = chosen.into_iter().next().map(|planned| (planned, why));
         }
     }

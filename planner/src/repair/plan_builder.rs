@@ -6,30 +6,30 @@ use std::collections::BTreeSet;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{PlannedAction, Purpose, RepairAction};
+use crate::repair::cluster_counts::ClusterCounts;
 use crate::repair::cluster_view::{ClusterView, Shard, Transfer};
-use crate::repair::facts::ClusterCounts;
 use crate::repair::guard;
 use crate::repair::liveness::Liveness;
 use crate::repair::memory::ControllerMemory;
-use crate::repair::placement::{ReplicaTarget, closest_fit, places};
+use crate::repair::peer_capacity::{Reserve, Shortfall, Size};
+use crate::repair::placement::{ReplicaTarget, candidate_targets, closest_fit};
 use crate::repair::refusal::Refusal;
-use crate::repair::room::{Reserve, Shortfall, Size};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shortage::{Blocked, Shortages};
+use crate::repair::shortage::{BlockedWork, Shortages};
 use crate::repair::transfer_limits::Priority;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 use crate::repair::workload::Workload;
 
 pub(crate) struct PlanBuilder<'a> {
     pub(crate) settings: &'a ControllerSettings,
     pub(crate) memory: &'a ControllerMemory,
     pub(crate) view: &'a ClusterView,
-    pub(crate) facts: ClusterCounts<'a>,
+    pub(crate) counts: ClusterCounts<'a>,
     pub(crate) workload: Workload,
     /// Repairs are disabled, so readiness does not wait for missing replicas.
     pub(crate) repairs_disabled: bool,
-    pub(crate) waiting: Vec<Waiting>,
-    pub(crate) chosen: Vec<PlannedAction>,
+    pub(crate) waiting: Vec<WaitReason>,
+    pub(crate) actions: Vec<PlannedAction>,
     max_actions: usize,
     /// The expected cluster view once all chosen actions have started.
     after: Option<ClusterView>,
@@ -37,7 +37,7 @@ pub(crate) struct PlanBuilder<'a> {
     /// transfers cannot delay it.
     pub(crate) reserved_peers: BTreeSet<PeerId>,
     /// An action waits for a transfer to end.
-    pub(crate) queued: bool,
+    pub(crate) awaits_transfer: bool,
     pub(crate) shortages: Shortages,
     /// The controller's transfers in unreadable collections, and the time since each was last observed.
     hidden: Vec<(&'a RepairAction, Duration)>,
@@ -63,29 +63,29 @@ impl<'a> PlanBuilder<'a> {
             settings,
             memory,
             view,
-            facts: ClusterCounts::of(view),
+            counts: ClusterCounts::of(view),
             workload: Workload::of(view),
             repairs_disabled,
             waiting: Vec::new(),
-            chosen: Vec::new(),
+            actions: Vec::new(),
             max_actions: MAX_ACTIONS,
             after: None,
             reserved_peers: BTreeSet::new(),
-            queued: false,
+            awaits_transfer: false,
             shortages: Shortages::default(),
-            hidden: memory.hidden().collect(),
+            hidden: memory.unobserved_transfers().collect(),
             awaited: BTreeSet::new(),
             full: BTreeSet::new(),
         }
     }
 
     /// Adds the action to the plan and returns true if it can run now; otherwise records why it must wait.
-    pub(crate) fn offer(&mut self, action: RepairAction, purpose: Purpose) -> bool {
-        if let Some(failures) = self.memory.resting(&action) {
-            self.wait(Waiting::Resting {
+    pub(crate) fn add_if_allowed(&mut self, action: RepairAction, purpose: Purpose) -> bool {
+        if let Some(failures) = self.memory.backoff_of(&action) {
+            self.wait(WaitReason::BackingOff {
                 action,
                 failures: failures.count,
-                left: failures.left,
+                left: failures.backoff_left,
             });
             return false;
         }
@@ -93,57 +93,66 @@ impl<'a> PlanBuilder<'a> {
         match guard::may_act_without_gate(self.settings, after, &self.workload, &action) {
             Ok(()) => {
                 let after = self.after.get_or_insert_with(|| self.view.clone());
-                after.assume(&action);
-                self.facts.assume(self.view, &action);
+                after.apply_planned(&action);
+                self.counts.apply_planned(self.view, &action);
                 self.workload.add(self.view, &action);
-                self.chosen.push(PlannedAction { action, purpose });
+                self.actions.push(PlannedAction { action, purpose });
                 true
             }
-            Err(Refusal::NoRoom(peer)) if !self.full.insert(peer) => false,
+            Err(Refusal::NoCapacity(peer)) if !self.full.insert(peer) => false,
             Err(why) => {
-                self.queued |= matches!(why, Refusal::Transfer { .. });
-                self.wait(Waiting::Refused { action, why });
+                self.awaits_transfer |= matches!(why, Refusal::TransferInProgress { .. });
+                self.wait(WaitReason::Refused { action, why });
                 false
             }
         }
     }
 
     /// Plans to drop as many of a peer's replicas as can be dropped together. Returns whether any drop was planned.
-    pub(crate) fn drop_copies(&mut self, shards: &[ShardRef], peer: PeerId, why: &Purpose) -> bool {
+    pub(crate) fn drop_replicas(
+        &mut self,
+        shards: &[ShardRef],
+        peer: PeerId,
+        why: &Purpose,
+    ) -> bool {
         let mut chosen = false;
         for shard in shards.iter().cloned() {
             let action = RepairAction::DropReplica { shard, peer };
-            chosen |= self.has_room() && self.offer(action, why.clone());
+            chosen |= self.has_capacity() && self.add_if_allowed(action, why.clone());
         }
         chosen
     }
 
     /// Whether the plan can take another action.
-    pub(crate) fn has_room(&self) -> bool {
-        self.chosen.len() < self.max_actions
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.actions.len() < self.max_actions
     }
 
     /// The peers that may have room for a replica of this shard, best first. `without` is a peer whose replica will be
     /// removed.
-    pub(crate) fn places(
+    pub(crate) fn candidate_targets(
         &self,
         name: &ShardRef,
         shard: &Shard,
         without: Option<PeerId>,
         reserve: Reserve,
     ) -> Vec<ReplicaTarget> {
-        let (rooms, shard) = (&self.workload.rooms, (&name.collection, shard));
-        places(self.view, &self.facts, rooms, shard, without, reserve)
+        let (capacities, shard) = (&self.workload.capacities, (&name.collection, shard));
+        candidate_targets(self.view, &self.counts, capacities, shard, without, reserve)
     }
 
-    /// Whether to wait for one of the [`Self::places`] that lacks room. A replica that the controller has just sent
+    /// Whether to wait for one of the [`Self::candidate_targets`] that lacks room. A replica that the controller has just sent
     /// there counts twice until it is measured, and one that went elsewhere meanwhile would have to move again.
-    pub(crate) fn awaits_room(&mut self, shard: &Shard, to: PeerId, reserve: Reserve) -> bool {
-        let mut planned = self.chosen.iter().filter_map(|it| it.action.transfer());
-        let waits = self.workload.rooms.shortfall(shard, to, reserve).is_some()
+    pub(crate) fn awaits_capacity(&mut self, shard: &Shard, to: PeerId, reserve: Reserve) -> bool {
+        let mut planned = self.actions.iter().filter_map(|it| it.action.transfer());
+        let waits = self
+            .workload
+            .capacities
+            .shortfall(shard, to, reserve)
+            .is_some()
             && (self.memory.has_just_received(to) || planned.any(|(.., peer)| peer == to))
             && !self.memory.is_slow(self.settings, to);
-        self.queued |= waits;
+        self.awaits_transfer |= waits;
         waits
     }
 
@@ -151,30 +160,30 @@ impl<'a> PlanBuilder<'a> {
     /// visits every shard.
     pub(crate) fn strands_others(&self, action: &RepairAction) -> bool {
         let after = self.after.as_ref().unwrap_or(self.view);
-        let strands = |route| guard::strands_others(after, &self.workload.rooms, route);
-        self.memory.resting(action).is_none()
+        let strands = |route| guard::strands_others(after, &self.workload.capacities, route);
+        self.memory.backoff_of(action).is_none()
             && guard::may_act_without_gate(self.settings, after, &self.workload, action).is_ok()
             && action.transfer().is_some_and(strands)
     }
 
     /// Records why no peer can take a replica of this shard.
-    pub(crate) fn no_place(
+    pub(crate) fn report_no_target(
         &mut self,
-        blocked: Blocked,
+        blocked: BlockedWork,
         name: &ShardRef,
         shard: &Shard,
         reserve: Reserve,
     ) {
-        match closest_fit(&self.workload.rooms, shard, reserve, |_| true) {
-            Some(shortfall) => self.no_room(blocked, name, shard, shortfall),
-            None => self.wait(Waiting::NoPlace(name.clone())),
+        match closest_fit(&self.workload.capacities, shard, reserve, |_| true) {
+            Some(shortfall) => self.report_no_capacity(blocked, name, shard, shortfall),
+            None => self.wait(WaitReason::NoTarget(name.clone())),
         }
     }
 
     /// Records what the best target lacks for a replica of this shard.
-    pub(crate) fn no_room(
+    pub(crate) fn report_no_capacity(
         &mut self,
-        blocked: Blocked,
+        blocked: BlockedWork,
         name: &ShardRef,
         shard: &Shard,
         shortfall: Shortfall,
@@ -213,7 +222,7 @@ impl<'a> PlanBuilder<'a> {
         let after = self.after.as_ref().unwrap_or(self.view);
         let traffic = &self.workload.traffic;
         match traffic.admits(self.settings, after, (shard, from, to), priority) {
-            Err(Refusal::Transfer { shard, from, to }) => {
+            Err(Refusal::TransferInProgress { shard, from, to }) => {
                 self.await_transfer(shard, from, to);
                 false
             }
@@ -221,24 +230,24 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    pub(crate) fn wait(&mut self, why: Waiting) {
+    pub(crate) fn wait(&mut self, why: WaitReason) {
         self.waiting.push(why);
     }
 
     fn await_transfer(&mut self, shard: ShardRef, from: PeerId, to: PeerId) {
-        self.queued = true;
+        self.awaits_transfer = true;
         if self.awaited.insert((shard.clone(), from, to)) {
-            self.wait(Waiting::Transfer { shard, from, to });
+            self.wait(WaitReason::Transfer { shard, from, to });
         }
     }
 
     fn await_hidden(&mut self, action: &RepairAction, age: Duration) {
-        self.queued = true;
+        self.awaits_transfer = true;
         if let Some((shard, from, to)) = action.transfer()
             && self.awaited.insert((shard.clone(), from, to))
         {
             let action = action.clone();
-            self.wait(Waiting::Unseen { action, age });
+            self.wait(WaitReason::ActionNotVisibleYet { action, age });
         }
     }
 
@@ -266,7 +275,7 @@ impl<'a> PlanBuilder<'a> {
     /// Whether optional moves may start: no replica is being repaired, no backup or disaster recovery comes first, no
     /// peer has just failed, and the sizes are known. Otherwise records the reason for waiting.
     pub(crate) fn may_rebalance(&mut self) -> bool {
-        if !self.none_running(|transfer| transfer.sync) || !self.no_backup_running() {
+        if !self.none_running(|transfer| transfer.keeps_source) || !self.no_backup_running() {
             return false;
         }
         // Each transfer would wait ten seconds for the failed peer (docs/qdrant.md), in a slot that its repair needs.
@@ -280,10 +289,10 @@ impl<'a> PlanBuilder<'a> {
                 | Liveness::Unsure { lasted, .. }
                 | Liveness::Dead { lasted, .. } => lasted < self.settings.grace_period,
             });
-        let why = match (failed, self.facts.unmeasured) {
-            _ if self.view.service.recovery_first => Waiting::DisasterRecovery,
-            (Some((peer, _)), _) => Waiting::Unsettled(*peer),
-            (None, Some((name, shard))) => Waiting::SizeUnknown(ShardRef {
+        let why = match (failed, self.counts.unmeasured) {
+            _ if self.view.service.defers_rebalancing => WaitReason::DisasterRecovery,
+            (Some((peer, _)), _) => WaitReason::Unsettled(*peer),
+            (None, Some((name, shard))) => WaitReason::SizeUnknown(ShardRef {
                 collection: name.clone(),
                 shard,
             }),
@@ -309,8 +318,8 @@ impl<'a> PlanBuilder<'a> {
     /// Whether no backup depends on the current replicas. Otherwise records the backup as the reason for waiting.
     pub(crate) fn no_backup_running(&mut self) -> bool {
         let running = self.view.service.backing_up;
-        if running && !self.waiting.contains(&Waiting::Backup) {
-            self.wait(Waiting::Backup);
+        if running && !self.waiting.contains(&WaitReason::Backup) {
+            self.wait(WaitReason::Backup);
         }
         !running
     }
@@ -319,14 +328,17 @@ impl<'a> PlanBuilder<'a> {
     /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
     /// stops waits ten seconds or more for that peer (docs/qdrant.md).
     pub(crate) fn drain_pending(&mut self) -> bool {
-        let leaving = self.view.service.orders.leaving.as_ref();
+        let leaving = self.view.service.orders.drain.as_ref();
         let leaving = leaving.map(|leaving| leaving.task.clone());
-        let limit = self.view.limit().filter(|_| self.may_drain_tasks());
-        let too_many = limit.is_some_and(|limit| self.facts.eligible.len() > limit);
+        let limit = self
+            .view
+            .enforced_task_count()
+            .filter(|_| self.may_drain_tasks());
+        let too_many = limit.is_some_and(|limit| self.counts.eligible.len() > limit);
         if leaving.is_none() && !too_many {
             return false;
         }
-        let why = Waiting::Goes(leaving);
+        let why = WaitReason::SurplusTaskToStop(leaving);
         if !self.waiting.contains(&why) {
             self.wait(why);
         }
@@ -336,16 +348,16 @@ impl<'a> PlanBuilder<'a> {
     /// Whether the controller may drain tasks: the cluster has formed and the target revision is known.
     pub(crate) fn may_drain_tasks(&self) -> bool {
         let service = &self.view.service;
-        service.complete && service.wanted_revision.is_some()
+        service.reached_initial_size && service.desired_revision.is_some()
     }
 
     /// The remaining time to wait for a replacement task; `None` if none is expected.
     pub(crate) fn replacement_due(&self) -> Option<Duration> {
-        let eligible_peers = self.facts.eligible.len();
+        let eligible_peers = self.counts.eligible.len();
         if self
             .view
-            .wanted_tasks
-            .is_some_and(|wanted| eligible_peers >= wanted)
+            .desired_tasks
+            .is_some_and(|desired| eligible_peers >= desired)
         {
             return None;
         }

@@ -13,7 +13,7 @@ pub(crate) enum Progress {
     /// The action's transfer is in progress.
     Running,
     /// The action has no visible effect.
-    Unseen,
+    NotVisibleYet,
     /// The affected collection could not be read.
     Unknown,
 }
@@ -24,18 +24,18 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
             read(view, shard, || transfer(view, shard, *from, *to).is_none())
         }
         RepairAction::RestartTransfer { shard, from, to } => read(view, shard, || {
-            transfer(view, shard, *from, *to).is_none_or(|running| !running.files)
+            transfer(view, shard, *from, *to).is_none_or(|running| !running.is_snapshot)
         }),
         RepairAction::DropReplica { shard, peer } => {
             read(view, shard, || copy(view, shard, *peer).is_none())
         }
-        RepairAction::RecordLoss { shards, .. } => Some(shards.is_subset(&view.losses)),
+        RepairAction::RecordLoss { shards, .. } => Some(shards.is_subset(&view.lost_shards)),
         RepairAction::RemovePeer { peer }
         | RepairAction::RemoveLostPeer { peer }
         | RepairAction::RemoveLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer } => Some(!view.peers.contains_key(peer)),
         RepairAction::ForgetUnlisted { peer } => view
-            .unknown()
+            .first_read_error()
             .is_none()
             .then(|| shards_on(view, *peer).next().is_none()),
         RepairAction::Replicate { shard, from, to }
@@ -49,21 +49,23 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
                 arrived && (keeps_source || copy(view, shard, *from).is_none())
             })
         }
-        RepairAction::Grant(grant) => Some(view.service.orders.grant.as_ref() == Some(grant)),
-        RepairAction::Withdraw(grant) => Some(view.service.orders.grant.as_ref() != Some(grant)),
+        RepairAction::Admit(grant) => Some(view.service.orders.admission.as_ref() == Some(grant)),
+        RepairAction::WithdrawAdmission(grant) => {
+            Some(view.service.orders.admission.as_ref() != Some(grant))
+        }
         RepairAction::Drain(leaving)
         | RepairAction::LetEcsStop(leaving)
-        | RepairAction::CallBack(leaving) => {
-            Some(view.service.orders.leaving.as_ref() == Some(leaving))
+        | RepairAction::RevokeRelease(leaving) => {
+            Some(view.service.orders.drain.as_ref() == Some(leaving))
         }
-        RepairAction::EndDrain(_) => Some(view.service.orders.leaving.is_none()),
-        RepairAction::RaiseFactor { collection, factor } => view
+        RepairAction::EndDrain(_) => Some(view.service.orders.drain.is_none()),
+        RepairAction::RaiseReplicationFactor { collection, factor } => view
             .collection(collection)
-            .map(|collection_state| collection_state.factor >= *factor),
+            .map(|collection_state| collection_state.replication_factor >= *factor),
     };
     match done {
         Some(true) => Progress::Done,
-        Some(false) => Progress::Unseen,
+        Some(false) => Progress::NotVisibleYet,
         None => Progress::Unknown,
     }
 }

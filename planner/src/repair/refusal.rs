@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
-use crate::records::Grant;
+use crate::records::Admission;
 use crate::repair::cluster_view::Transfer;
 use crate::repair::liveness::UnsureReason;
 use crate::repair::shortage::Shortage;
@@ -25,13 +25,13 @@ pub enum Refusal {
     /// It is unknown whether Raft is committing entries.
     CommitUnknown(String),
     /// The peer status is too old for an irreversible action.
-    Stale(Duration),
+    ViewStale(Duration),
     /// A collection could not be read; `None` means the collection list.
-    Unread(Option<CollectionName>, String),
+    Unreadable(Option<CollectionName>, String),
     /// The collection is being restored or resharded.
     CollectionBusy(CollectionName),
     /// The action would interfere with a transfer in progress.
-    Transfer {
+    TransferInProgress {
         /// The shard being transferred.
         shard: ShardRef,
         /// The source peer.
@@ -42,21 +42,20 @@ pub enum Refusal {
     /// The peer is not a Raft member.
     NoSuchPeer(PeerId),
     /// The peer is still a Raft member.
-    Listed(PeerId),
+    StillInRaft(PeerId),
     /// The shard, replica or transfer no longer exists.
-    NotThere,
-    /// The peer is alive.
-    Answers(PeerId),
+    NotFound,
+    PeerAlive(PeerId),
     /// The peer's entrypoint still responds.
     Hung(PeerId),
     /// The peer is unreachable but not confirmed dead.
     Unsure(PeerId, UnsureReason),
     /// No Active replica would remain on a live peer.
-    LastCopy(ShardRef),
+    LastReplica(ShardRef),
     /// Another replica is Active on a peer that may come back.
-    CopyMayReturn(ShardRef, PeerId),
+    ReplicaMayReturn(ShardRef, PeerId),
     /// The shard would be under-replicated.
-    StillWanted(ShardRef),
+    StillDesired(ShardRef),
     /// Comparisons have not yet found the shard's replicas identical.
     NotCompared(ShardRef),
     /// No majority of independent replicas disagrees with this peer's replica on a point.
@@ -66,7 +65,7 @@ pub enum Refusal {
     /// A backup is running and may need the replica.
     BackingUp,
     /// The peer still holds this many replicas.
-    Holds(PeerId, usize),
+    HoldsReplicas(PeerId, usize),
     /// The peer is unavailable or about to leave the cluster.
     Unsettled(PeerId),
     /// A required waiting period has not ended.
@@ -75,49 +74,49 @@ pub enum Refusal {
         left: Duration,
     },
     /// A shard that was lost with the peer is not recorded as lost yet.
-    NotRecorded(ShardRef),
+    LossNotRecorded(ShardRef),
     /// Too few live voters would remain.
-    Voters,
+    TooFewVoters,
     /// The action is for a voter and the peer is a learner, or vice versa.
     WrongRole(PeerId),
     /// The peer is not being drained.
-    NotLeaving(PeerId),
+    NotDraining(PeerId),
     /// The peer is not shutting down.
-    NotEnding(PeerId),
+    NotStopping(PeerId),
     /// The peer is shutting down but still serves clients.
-    Lingers(PeerId),
+    StillServingClients(PeerId),
     /// The source peer is not alive or has no Active replica.
-    Source(PeerId),
+    SourceUnusable(PeerId),
     /// The source replica is missing data that another replica has.
-    Outdone(PeerId),
+    SourceMissingData(PeerId),
     /// The target is not a live voter, is leaving the cluster, or already holds the shard.
-    Target(PeerId),
+    TargetIneligible(PeerId),
     /// The target's free disk space or memory would fall below its reserve.
-    NoRoom(PeerId),
+    NoCapacity(PeerId),
     /// The replicas of this peer do not fit on the peers that remain.
     DoesNotFit(PeerId, Shortage),
     /// An optional move cannot be checked against the target's disk, because the shard is not measured.
     SizeUnknown(ShardRef),
     /// The shard has missing or unhealthy replicas, which must be repaired first.
-    NotWhole(ShardRef),
+    NotComplete(ShardRef),
     /// The move would worsen the spread across zones; `None` if a zone is unknown.
-    Crowds(Option<Zone>),
+    WorsensZoneSpread(Option<Zone>),
     /// The transfer needs no abort or restart: both peers are alive and it is making progress.
-    Healthy,
+    TransferHealthy,
     /// The replication factor is already at least the requested one.
     FactorReached,
     /// The controller cannot read its admission and drain orders from the cluster metadata.
-    OrdersUnread(String),
+    OrdersUnreadable(String),
     /// Another permission is outstanding, and only one is granted at a time.
-    GrantOut(Grant),
+    AdmissionOutstanding(Admission),
     /// Another task is being drained.
-    OtherLeaves(TaskId),
+    OtherTaskDraining(TaskId),
     /// There is no reason to drain this task.
     NoReason,
     /// The replica's current peer has ECS task protection, and no possible target does.
     Unprotected,
     /// The permission being revoked is not currently granted.
-    NotGranted,
+    NotAdmitted,
     /// The task is not waiting for this permission.
     NotWaiting(TaskId),
     /// This peer is unreachable but still in Raft, and may have just quarantined its data.
@@ -136,12 +135,12 @@ pub enum Refusal {
         /// Tasks that are ready.
         ready: usize,
         /// The desired task count.
-        wanted: usize,
+        desired: usize,
     },
 }
 
 pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
-    Refusal::Transfer {
+    Refusal::TransferInProgress {
         shard: ShardRef {
             collection: name.clone(),
             shard: transfer.shard,
@@ -159,41 +158,41 @@ impl fmt::Display for Refusal {
             Self::CommitUnknown(why) => {
                 write!(f, "cannot tell whether Raft is committing entries: {why}")
             }
-            Self::Stale(age) => {
+            Self::ViewStale(age) => {
                 write!(f, "the peer status is stale ({} ms old)", age.as_millis())
             }
-            Self::Unread(Some(name), why) => {
+            Self::Unreadable(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
             }
-            Self::Unread(None, why) => write!(f, "the collections could not be listed: {why}"),
+            Self::Unreadable(None, why) => write!(f, "the collections could not be listed: {why}"),
             Self::CollectionBusy(name) => {
                 write!(f, "collection {name} is being restored or resharded")
             }
-            Self::Transfer { shard, from, to } => {
+            Self::TransferInProgress { shard, from, to } => {
                 write!(
                     f,
                     "a transfer of {shard} from peer {from} to {to} is in progress"
                 )
             }
             Self::NoSuchPeer(peer) => write!(f, "peer {peer} is not a Raft member"),
-            Self::Listed(peer) => write!(f, "peer {peer} is still a Raft member"),
-            Self::NotThere => f.write_str("the shard, replica or transfer no longer exists"),
-            Self::Answers(peer) => write!(f, "peer {peer} is alive"),
+            Self::StillInRaft(peer) => write!(f, "peer {peer} is still a Raft member"),
+            Self::NotFound => f.write_str("the shard, replica or transfer no longer exists"),
+            Self::PeerAlive(peer) => write!(f, "peer {peer} is alive"),
             Self::Hung(peer) => write!(f, "the entrypoint of peer {peer} still responds"),
             Self::Unsure(peer, why) => write!(f, "peer {peer} may be alive: {why}"),
-            Self::LastCopy(shard) => {
+            Self::LastReplica(shard) => {
                 write!(
                     f,
                     "shard {shard} has no other Active replica on a reachable peer"
                 )
             }
-            Self::CopyMayReturn(shard, peer) => {
+            Self::ReplicaMayReturn(shard, peer) => {
                 write!(
                     f,
                     "the replica of {shard} on peer {peer} may still come back"
                 )
             }
-            Self::StillWanted(shard) => write!(f, "shard {shard} would be under-replicated"),
+            Self::StillDesired(shard) => write!(f, "shard {shard} would be under-replicated"),
             Self::BackingUp => f.write_str("a running backup may need the replica"),
             Self::NotCompared(shard) => {
                 write!(
@@ -208,63 +207,75 @@ impl fmt::Display for Refusal {
             Self::NotSaved(peer) => {
                 write!(f, "the values on peer {peer} are not saved in the store")
             }
-            Self::Holds(peer, replicas) => write!(f, "peer {peer} still holds {replicas} replicas"),
+            Self::HoldsReplicas(peer, replicas) => {
+                write!(f, "peer {peer} still holds {replicas} replicas")
+            }
             Self::Unsettled(peer) => write!(
                 f,
                 "peer {peer} is unavailable or about to leave the cluster"
             ),
             Self::TooSoon { left } => write!(f, "the waiting period ends in {} s", left.as_secs()),
-            Self::NotRecorded(shard) => write!(f, "the loss of {shard} has not been recorded yet"),
-            Self::Voters => f.write_str("too few live Raft voters would remain"),
+            Self::LossNotRecorded(shard) => {
+                write!(f, "the loss of {shard} has not been recorded yet")
+            }
+            Self::TooFewVoters => f.write_str("too few live Raft voters would remain"),
             Self::WrongRole(peer) => write!(
                 f,
                 "the Raft role of peer {peer} (voter or learner) does not match the action"
             ),
-            Self::NotLeaving(peer) => write!(f, "peer {peer} is not being drained"),
-            Self::NotEnding(peer) => write!(f, "peer {peer} is not shutting down"),
-            Self::Lingers(peer) => {
+            Self::NotDraining(peer) => write!(f, "peer {peer} is not being drained"),
+            Self::NotStopping(peer) => write!(f, "peer {peer} is not shutting down"),
+            Self::StillServingClients(peer) => {
                 write!(
                     f,
                     "peer {peer} is still serving clients that have cached its address"
                 )
             }
-            Self::Source(peer) => write!(f, "peer {peer} has no Active replica to transfer from"),
-            Self::Outdone(peer) => {
+            Self::SourceUnusable(peer) => {
+                write!(f, "peer {peer} has no Active replica to transfer from")
+            }
+            Self::SourceMissingData(peer) => {
                 write!(
                     f,
                     "the replica on peer {peer} is missing data that another replica has"
                 )
             }
-            Self::Target(peer) => write!(f, "peer {peer} is not an eligible target"),
-            Self::NoRoom(peer) => write!(f, "not enough free disk space or memory on peer {peer}"),
+            Self::TargetIneligible(peer) => write!(f, "peer {peer} is not an eligible target"),
+            Self::NoCapacity(peer) => {
+                write!(f, "not enough free disk space or memory on peer {peer}")
+            }
             Self::DoesNotFit(peer, shortage) => {
                 write!(f, "the replicas of peer {peer} do not fit: {shortage}")
             }
             Self::SizeUnknown(shard) => write!(f, "the size of shard {shard} is unknown"),
-            Self::NotWhole(shard) => write!(f, "shard {shard} has missing or unhealthy replicas"),
-            Self::Crowds(Some(zone)) => {
+            Self::NotComplete(shard) => {
+                write!(f, "shard {shard} has missing or unhealthy replicas")
+            }
+            Self::WorsensZoneSpread(Some(zone)) => {
                 write!(f, "zone {zone} already has enough replicas of the shard")
             }
-            Self::Crowds(None) => f.write_str("the zone of the source or target peer is unknown"),
-            Self::Healthy => f.write_str("the transfer is healthy and making progress"),
-            Self::OrdersUnread(why) => write!(
+            Self::WorsensZoneSpread(None) => {
+                f.write_str("the zone of the source or target peer is unknown")
+            }
+            Self::TransferHealthy => f.write_str("the transfer is healthy and making progress"),
+            Self::OrdersUnreadable(why) => write!(
                 f,
                 "the admission and drain state cannot be read from the cluster \
                 metadata: {why}"
             ),
-            Self::GrantOut(grant) => {
+            Self::AdmissionOutstanding(grant) => {
                 write!(
                     f,
                     "task {} has permission to {}; other tasks wait their turn",
                     grant.task.0, grant.kind
                 )
             }
-            Self::OtherLeaves(task) => write!(f, "task {} is being drained", task.0),
+            Self::OtherTaskDraining(task) => write!(f, "task {} is being drained", task.0),
             Self::NoReason => f.write_str("there is no reason to drain the task"),
             Self::Unprotected => {
                 f.write_str("no peer that could take the replica has ECS task protection")
             }
-            Self::NotGranted => f.write_str("that permission is not currently granted"),
+            Self::NotAdmitted => f.write_str("that permission is not currently granted"),
             Self::NotWaiting(task) => {
                 write!(f, "task {} is not waiting for that permission", task.0)
             }
@@ -283,10 +294,10 @@ impl fmt::Display for Refusal {
                 "ECS would stop task {} as soon as it became ready: the desired count is reached and no other task has been drained yet",
                 task.0
             ),
-            Self::EnoughReady { ready, wanted } => {
+            Self::EnoughReady { ready, desired } => {
                 write!(
                     f,
-                    "{ready} tasks are already ready and the desired count is {wanted}"
+                    "{ready} tasks are already ready and the desired count is {desired}"
                 )
             }
             Self::FactorReached => {

@@ -1,11 +1,13 @@
 //! A summary of the cluster's health, for status output and metrics.
 
 use crate::names::{CollectionName, ShardRef};
+use crate::repair::cluster_counts::ClusterCounts;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::facts::ClusterCounts;
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
+use crate::repair::shard_health::{
+    ShardHealth, desired_replicas, min_remaining_replicas, replicas_per_zone,
+};
 
 /// Peer and shard counts by health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,46 +15,46 @@ pub struct ClusterReport {
     /// The list of collections could be read.
     pub collections_read: bool,
     /// Peers whose Qdrant responds.
-    pub alive: usize,
+    pub alive_peers: usize,
     /// Peers whose entrypoint responds but whose Qdrant does not.
-    pub hung: usize,
+    pub hung_peers: usize,
     /// Unreachable peers that are not confirmed dead.
-    pub unsure: usize,
+    pub unsure_peers: usize,
     /// Dead peers that are still Raft members.
-    pub dead: usize,
+    pub dead_peers: usize,
     /// Raft learners.
     pub learners: usize,
     /// Peers that are being drained.
-    pub leaving: usize,
+    pub draining: usize,
     /// Shards of collections that could be read.
     pub shards: usize,
     /// Shards with the desired number of healthy replicas.
-    pub complete: usize,
+    pub complete_shards: usize,
     /// Shards that have as many healthy replicas as would be required if all peers were up, and no recovering or
     /// unreachable replica.
-    pub settled: usize,
+    pub settled_shards: usize,
     /// Under-replicated shards with only one healthy replica.
-    pub single: usize,
+    pub single_replica_shards: usize,
     /// Shards with more healthy replicas than desired.
-    pub spare: usize,
+    pub over_replicated_shards: usize,
     /// Shards that have at least two more replicas in one zone than in another.
-    pub crowded: usize,
+    pub zone_imbalanced_shards: usize,
     /// Shards without a healthy replica.
-    pub unavailable: Vec<ShardRef>,
+    pub unavailable_shards: Vec<ShardRef>,
     /// The shards in `unavailable` that are recorded as lost; their collections need a restore.
-    pub broken: Vec<ShardRef>,
+    pub lost_shards: Vec<ShardRef>,
     /// Collections that could not be read.
-    pub unread: Vec<CollectionName>,
+    pub unreadable: Vec<CollectionName>,
     /// Collections whose replication factor is below the one configured for the service.
     pub low_factor: Vec<CollectionName>,
 }
 
 impl ClusterReport {
     /// Whether every collection was read and every shard is fully replicated, with no recovering or unreachable
-    /// replica. This is stricter than [`ClusterReport::complete`]: a removed peer relies on the result to quarantine
+    /// replica. This is stricter than [`ClusterReport::complete_shards`]: a removed peer relies on the result to quarantine
     /// its data, so a peer that misses a single probe must not lower the required replica count.
     pub fn is_complete(&self) -> bool {
-        self.collections_read && self.unread.is_empty() && self.settled == self.shards
+        self.collections_read && self.unreadable.is_empty() && self.settled_shards == self.shards
     }
 }
 
@@ -67,18 +69,18 @@ pub(crate) fn report(
     };
     for peer in view.peers.values() {
         let kind = match &peer.liveness {
-            Liveness::Alive => &mut report.alive,
-            Liveness::Hung { .. } => &mut report.hung,
-            Liveness::Unsure { .. } => &mut report.unsure,
-            Liveness::Dead { .. } => &mut report.dead,
+            Liveness::Alive => &mut report.alive_peers,
+            Liveness::Hung { .. } => &mut report.hung_peers,
+            Liveness::Unsure { .. } => &mut report.unsure_peers,
+            Liveness::Dead { .. } => &mut report.dead_peers,
         };
         *kind += 1;
         report.learners += usize::from(!peer.voter);
-        report.leaving += usize::from(peer.leaving);
+        report.draining += usize::from(peer.draining);
     }
-    let unread = view.collections.known().into_iter().flatten();
-    let unread = unread.filter(|(_, collection)| collection.known().is_none());
-    report.unread = unread.map(|(name, _)| name.clone()).collect();
+    let unreadable = view.collections.known().into_iter().flatten();
+    let unreadable = unreadable.filter(|(_, collection)| collection.known().is_none());
+    report.unreadable = unreadable.map(|(name, _)| name.clone()).collect();
     let mut zones: Vec<_> = facts
         .eligible
         .values()
@@ -86,36 +88,36 @@ pub(crate) fn report(
         .collect();
     zones.sort_unstable();
     zones.dedup();
-    for (name, collection) in view.known() {
-        if Some(collection.factor) < settings.wanted_factor {
+    for (name, collection) in view.readable_collections() {
+        if Some(collection.replication_factor) < settings.desired_factor {
             report.low_factor.push(name.clone());
         }
-        let wanted = desired_replicas(collection.factor, facts.eligible.len());
-        let kept = min_remaining_replicas(collection.factor, view);
+        let desired = desired_replicas(collection.replication_factor, facts.eligible.len());
+        let kept = min_remaining_replicas(collection.replication_factor, view);
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
             let healthy = health.healthy.len();
             let pending = health.recovering.len() + health.absent.len();
-            report.settled += usize::from(healthy >= kept && pending == 0);
+            report.settled_shards += usize::from(healthy >= kept && pending == 0);
             report.shards += 1;
-            report.complete += usize::from(healthy >= wanted);
-            report.single += usize::from(healthy == 1 && wanted > 1);
-            report.spare += usize::from(healthy > wanted);
-            let crowd = crowd(view, shard, None);
+            report.complete_shards += usize::from(healthy >= desired);
+            report.single_replica_shards += usize::from(healthy == 1 && desired > 1);
+            report.over_replicated_shards += usize::from(healthy > desired);
+            let crowd = replicas_per_zone(view, shard, None);
             let of = |zone| crowd.get(&Some(zone)).copied().unwrap_or(0);
             let fewest = zones.iter().map(|zone| of(zone)).min();
             let most = zones.iter().map(|zone| of(zone)).max();
-            report.crowded += usize::from(most > fewest.map(|fewest| fewest + 1));
+            report.zone_imbalanced_shards += usize::from(most > fewest.map(|fewest| fewest + 1));
             // A new shard created by resharding has no Active replica until resharding finishes.
             if healthy == 0 && collection.busy_with.is_none() {
                 let name = ShardRef {
                     collection: name.clone(),
                     shard: *id,
                 };
-                if view.losses.contains(&name) {
-                    report.broken.push(name.clone());
+                if view.lost_shards.contains(&name) {
+                    report.lost_shards.push(name.clone());
                 }
-                report.unavailable.push(name);
+                report.unavailable_shards.push(name);
             }
         }
     }

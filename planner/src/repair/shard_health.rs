@@ -29,7 +29,7 @@ impl ShardHealth {
         for (peer, replica) in &shard.replicas {
             let member = view.peers.get(peer);
             let spared = |leaving: bool| !leaving || !shard.has_better_replica(view, *peer);
-            let kind = match member.map(|member| (&member.liveness, member.leaving)) {
+            let kind = match member.map(|member| (&member.liveness, member.draining)) {
                 Some((Liveness::Alive, leaving)) if replica.is_active() && spared(leaving) => {
                     &mut health.healthy
                 }
@@ -47,9 +47,13 @@ impl ShardHealth {
     /// The number of replicas that do not need replacing yet. A replica on a peer that has been unresponsive for
     /// `lost_copy_timeout` is replaced even if the peer is not dead, because an entrypoint can keep responding forever
     /// next to a hung Qdrant. The original replica is kept.
-    pub(crate) fn present(&self, settings: &ControllerSettings, view: &ClusterView) -> usize {
+    pub(crate) fn not_needing_replacement(
+        &self,
+        settings: &ControllerSettings,
+        view: &ClusterView,
+    ) -> usize {
         let waited_for =
-            |peer: &&PeerId| unresponsive_for(view, **peer) < settings.lost_copy_timeout;
+            |peer: &&PeerId| unresponsive_for(view, **peer) < settings.lost_replica_timeout;
         let absent = self.absent.iter().filter(waited_for).count();
         self.healthy.len() + self.recovering.len() + absent
     }
@@ -65,16 +69,16 @@ impl ShardHealth {
 
 impl ShardHealth {
     /// Whether the shard is under-replicated with one healthy replica, and no other is recovering or expected soon.
-    pub(crate) fn is_single(
+    pub(crate) fn has_single_replica(
         &self,
         settings: &ControllerSettings,
         view: &ClusterView,
-        wanted: usize,
+        desired: usize,
     ) -> bool {
         let soon = |peer: &&PeerId| unresponsive_for(view, **peer) < settings.grace_period;
         self.healthy.len() == 1
             && self.recovering.is_empty()
-            && 1 + self.absent.iter().filter(soon).count() < wanted
+            && 1 + self.absent.iter().filter(soon).count() < desired
     }
 }
 
@@ -97,9 +101,11 @@ pub(crate) fn desired_replicas(factor: u32, staying: usize) -> usize {
 /// The number of replicas that must remain elsewhere before one on a draining peer is dropped. It is the desired
 /// count after unreachable peers have come back and surplus tasks have left, and at least one.
 pub(crate) fn min_remaining_replicas(factor: u32, view: &ClusterView) -> usize {
-    let may_stay = |peer: &&Peer| !peer.leaving && !peer.liveness.is_dead();
+    let may_stay = |peer: &&Peer| !peer.draining && !peer.liveness.is_dead();
     let peers = view.peers.values().filter(may_stay).count();
-    let peers = view.limit().map_or(peers, |limit| peers.min(limit));
+    let peers = view
+        .enforced_task_count()
+        .map_or(peers, |limit| peers.min(limit));
     desired_replicas(factor, peers).max(1)
 }
 
@@ -113,7 +119,7 @@ pub(crate) fn drain_factor(
     factor: u32,
 ) -> u32 {
     let is_healthy = ShardHealth::of(view, shard).healthy.contains(&from);
-    match is_healthy && !view.service.extra.contains_key(name) {
+    match is_healthy && !view.service.extra_replicas.contains_key(name) {
         true => ON_EVERY_PEER,
         false => factor,
     }
@@ -121,7 +127,7 @@ pub(crate) fn drain_factor(
 
 /// The shard's replica count in each zone, excluding lost replicas and the one on `without`. Peers with an unknown
 /// zone are grouped under `None`.
-pub(crate) fn crowd<'a>(
+pub(crate) fn replicas_per_zone<'a>(
     view: &'a ClusterView,
     shard: &Shard,
     without: Option<PeerId>,

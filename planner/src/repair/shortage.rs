@@ -7,11 +7,11 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::room::{Resource, Shortfall, Size};
+use crate::repair::peer_capacity::{Resource, Shortfall, Size};
 
 /// The work that waits for room.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Blocked {
+pub enum BlockedWork {
     /// Creating a missing replica, or overwriting a failed one.
     #[display("repair")]
     Repair,
@@ -27,7 +27,7 @@ pub enum Blocked {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
     /// The work that waits.
-    pub blocked: Blocked,
+    pub blocked: BlockedWork,
     /// The resource that is short.
     pub resource: Resource,
     /// The first shard that does not fit.
@@ -67,13 +67,19 @@ impl fmt::Display for Shortage {
 /// Adds up the shortfalls of single replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Shortages {
-    totals: BTreeMap<(Blocked, Resource), (Shortage, BTreeSet<PeerId>)>,
-    counted: BTreeSet<(Blocked, ShardRef)>,
+    totals: BTreeMap<(BlockedWork, Resource), (Shortage, BTreeSet<PeerId>)>,
+    counted: BTreeSet<(BlockedWork, ShardRef)>,
 }
 
 impl Shortages {
     /// Records what the best target lacks for a replica of `size`. Each shard counts once.
-    pub(crate) fn add(&mut self, blocked: Blocked, shard: &ShardRef, size: Size, at: Shortfall) {
+    pub(crate) fn add(
+        &mut self,
+        blocked: BlockedWork,
+        shard: &ShardRef,
+        size: Size,
+        at: Shortfall,
+    ) {
         if !self.counted.insert((blocked, shard.clone())) {
             return;
         }

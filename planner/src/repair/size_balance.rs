@@ -4,7 +4,7 @@
 //! also the best stable measure of the demand for memory.
 //!
 //! A peer's *load* is the total weight of its replicas, and its *excess* is the part above a level slightly over the
-//! mean. No move changes a weight or the mean. A move that [`SizeBalance::relieves`] lowers the sum of squared excesses,
+//! mean. No move changes a weight or the mean. A move that [`SizeBalance::move_improves_balance`] lowers the sum of squared excesses,
 //! and one that [`SizeBalance::tolerates`] does not raise it, so rebalancing terminates.
 //!
 //! Sizes drift with every merge. Relief therefore needs a load well above that level and a clear gain, and noise
@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
+use crate::repair::cluster_counts::remaining_holders;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::facts::remaining_holders;
-use crate::repair::room::Resource;
-use crate::repair::room::{Room, Size};
+use crate::repair::peer_capacity::Resource;
+use crate::repair::peer_capacity::{PeerCapacity, Size};
 
 /// The limit of the margin, so that large disks are balanced too.
 const LARGEST_MARGIN: u64 = 2 << 30;
@@ -34,14 +34,15 @@ impl SizeBalance {
     /// `None` if no eligible peer reports its disk.
     pub(crate) fn of(view: &ClusterView) -> Option<Self> {
         let eligible = || view.peers.iter().filter(|(_, peer)| peer.is_eligible());
-        let levels = eligible().filter_map(|(id, peer)| Room::of(*id, peer).level(Resource::Disk));
+        let levels =
+            eligible().filter_map(|(id, peer)| PeerCapacity::of(*id, peer).usage(Resource::Disk));
         let capacity = levels.map(|level| level.size).min()?;
         let mut balance = Self {
             margin: (capacity / 20).min(LARGEST_MARGIN),
             mean: 0,
             loads: eligible().map(|(id, _)| (*id, 0)).collect(),
         };
-        for (_, collection) in view.known() {
+        for (_, collection) in view.readable_collections() {
             for (id, shard) in &collection.shards {
                 let weight = balance.weight(Size::of(shard).unwrap_or_default());
                 for peer in remaining_holders(collection, *id, shard).filter(|_| weight > 0) {
@@ -71,16 +72,17 @@ impl SizeBalance {
     }
 
     /// Whether the peer is overloaded, and this replica is heavy enough to make a difference.
-    pub(crate) fn burdens(&self, size: Size, from: PeerId) -> bool {
+    pub(crate) fn is_heavy_on_overloaded(&self, size: Size, from: PeerId) -> bool {
         self.load(from) > self.mean.saturating_add(self.mean / 5 + self.margin)
             && self.weight(size) > self.margin / 10
     }
 
     /// Whether the move takes a burden off the source and leaves the target clearly below the source's former load.
-    pub(crate) fn relieves(&self, size: Size, from: PeerId, to: PeerId) -> bool {
+    pub(crate) fn move_improves_balance(&self, size: Size, from: PeerId, to: PeerId) -> bool {
         let before = self.load(from);
         let after = self.load(to).saturating_add(self.weight(size));
-        self.burdens(size, from) && after.saturating_add(self.margin.max(before / 10)) < before
+        self.is_heavy_on_overloaded(size, from)
+            && after.saturating_add(self.margin.max(before / 10)) < before
     }
 
     /// Whether the move leaves the target without excess, or at most as loaded as the source was.
@@ -90,7 +92,7 @@ impl SizeBalance {
     }
 
     /// Applies a planned move.
-    pub(crate) fn shift(&mut self, size: Size, from: PeerId, to: PeerId) {
+    pub(crate) fn apply_move(&mut self, size: Size, from: PeerId, to: PeerId) {
         let weight = self.weight(size);
         self.loads
             .insert(from, self.load(from).saturating_sub(weight));

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{ClusterView, Peer, Shard, Transfer};
+use crate::repair::peer_capacity::Size;
 use crate::repair::refusal::{Refusal, transfer_refusal};
-use crate::repair::room::Size;
 use crate::repair::settings::ControllerSettings;
 
 /// The maximum number of concurrent transfers of small shards per peer. A limit of 64 is no faster (`bench-many`): the
@@ -34,8 +34,8 @@ impl Priority {
     /// A move loses nothing by waiting, unless its source is shutting down. One failed probe of the source does not
     /// change that.
     pub(crate) fn of_move(view: &ClusterView, from: PeerId) -> Self {
-        let is_ending = |peer: &Peer| peer.details.ending && !peer.liveness.is_dead();
-        match view.peers.get(&from).is_some_and(is_ending) {
+        let is_stopping = |peer: &Peer| peer.details.is_stopping && !peer.liveness.is_dead();
+        match view.peers.get(&from).is_some_and(is_stopping) {
             true => Self::Urgent,
             false => Self::Yielding,
         }
@@ -63,7 +63,11 @@ impl Traffic {
                 collection: name.clone(),
                 shard: transfer.shard,
             };
-            traffic.add(view, (&shard, transfer.from, transfer.to), !transfer.sync);
+            traffic.add(
+                view,
+                (&shard, transfer.from, transfer.to),
+                !transfer.keeps_source,
+            );
         }
         traffic
     }
@@ -135,7 +139,7 @@ impl Traffic {
                 let Running {
                     shard, from, to, ..
                 } = first.clone();
-                return Err(Refusal::Transfer { shard, from, to });
+                return Err(Refusal::TransferInProgress { shard, from, to });
             }
         }
         let incoming = transfers.iter().filter(|it| it.to == to);

@@ -11,7 +11,7 @@ use crate::repair::cluster_view::{ClusterView, Transfer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMethod {
     /// The method configured in Qdrant, which is a snapshot transfer by default.
-    Usual,
+    Configured,
     /// Streams the points; the target builds its own indexes.
     StreamRecords,
 }
@@ -19,7 +19,7 @@ pub enum TransferMethod {
 /// The method to use for a transfer between these peers.
 pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> TransferMethod {
     match is_older(runs(view, to), runs(view, from)) {
-        Some(false) => TransferMethod::Usual,
+        Some(false) => TransferMethod::Configured,
         Some(true) | None => TransferMethod::StreamRecords,
     }
 }
@@ -27,7 +27,7 @@ pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> Transfer
 /// Whether a transfer, started by Qdrant or by a user, sends a snapshot to a version known to be older than the source.
 pub(crate) fn is_snapshot_to_older_version(view: &ClusterView, transfer: &Transfer) -> bool {
     let (from, to) = (runs(view, transfer.from), runs(view, transfer.to));
-    transfer.files && is_older(to, from) == Some(true)
+    transfer.is_snapshot && is_older(to, from) == Some(true)
 }
 
 /// The Qdrant version that the peer's task reports.

@@ -2,17 +2,17 @@
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
+use crate::repair::cluster_counts::ClusterCounts;
 use crate::repair::cluster_view::{ClusterView, Replica};
-use crate::repair::facts::ClusterCounts;
 use crate::repair::shard_health::desired_replicas;
 
 /// Why the cluster is not known to be fully replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MissingCopies {
+pub enum MissingReplicas {
     /// A shard is under-replicated.
     Shard(ShardRef),
     /// A collection could not be read; `None` means the collection list.
-    Unread(Option<CollectionName>),
+    Unreadable(Option<CollectionName>),
 }
 
 /// The first under-replicated shard that is not recorded as lost, or the first read error. Only Active replicas on
@@ -20,25 +20,28 @@ pub enum MissingCopies {
 pub(crate) fn first_under_replicated(
     view: &ClusterView,
     facts: &ClusterCounts<'_>,
-) -> Option<MissingCopies> {
-    if let Some((name, _)) = view.unknown() {
-        return Some(MissingCopies::Unread(name.cloned()));
+) -> Option<MissingReplicas> {
+    if let Some((name, _)) = view.first_read_error() {
+        return Some(MissingReplicas::Unreadable(name.cloned()));
     }
-    for (name, collection) in view.known().filter(|(_, c)| c.busy_with.is_none()) {
-        let wanted = desired_replicas(collection.factor, facts.eligible.len());
+    for (name, collection) in view
+        .readable_collections()
+        .filter(|(_, c)| c.busy_with.is_none())
+    {
+        let desired = desired_replicas(collection.replication_factor, facts.eligible.len());
         for (id, shard) in &collection.shards {
             let is_eligible = |(peer, replica): &(&PeerId, &Replica)| {
                 replica.is_active() && facts.eligible.contains_key(*peer)
             };
-            if shard.replicas.iter().filter(is_eligible).count() >= wanted {
+            if shard.replicas.iter().filter(is_eligible).count() >= desired {
                 continue;
             }
             let short = ShardRef {
                 collection: name.clone(),
                 shard: *id,
             };
-            if !view.losses.contains(&short) {
-                return Some(MissingCopies::Shard(short));
+            if !view.lost_shards.contains(&short) {
+                return Some(MissingReplicas::Shard(short));
             }
         }
     }

@@ -2,24 +2,24 @@
 
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::room::{Rooms, Size};
+use crate::repair::peer_capacity::{PeerCapacities, Size};
 use crate::repair::transfer_limits::Traffic;
 
 /// What limits further transfers.
 #[derive(Debug)]
 pub(crate) struct Workload {
-    pub(crate) rooms: Rooms,
+    pub(crate) capacities: PeerCapacities,
     pub(crate) traffic: Traffic,
     /// A collection could not be read, so it may have transfers that `traffic` does not list.
-    pub(crate) unread: bool,
+    pub(crate) unreadable: bool,
 }
 
 impl Workload {
     pub(crate) fn of(view: &ClusterView) -> Self {
         Self {
-            rooms: Rooms::of(view),
+            capacities: PeerCapacities::of(view),
             traffic: Traffic::of(view),
-            unread: view.unknown().is_some(),
+            unreadable: view.first_read_error().is_some(),
         }
     }
 
@@ -29,7 +29,7 @@ impl Workload {
             return;
         };
         let size = view.shard(shard).and_then(Size::of);
-        self.rooms.expect(to, size.unwrap_or_default());
+        self.capacities.add_incoming(to, size.unwrap_or_default());
         let is_move = matches!(action, RepairAction::MoveReplica { .. });
         self.traffic.add(view, (shard, from, to), is_move);
     }

@@ -2,7 +2,7 @@
 //!
 //! Client writes are blocked first, so that the backup contains every acknowledged write. A single node does this
 //! alone. If several nodes stop together, all of them block writes before one makes the backup ([`of_several`]).
-//! [`crate::destruction::may_end`] then decides whether to record a clean shutdown.
+//! [`crate::destruction::may_record_clean_shutdown`] then decides whether to record a clean shutdown.
 
 pub mod of_several;
 
@@ -12,12 +12,12 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::observation::{Child, Observation};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::Stage;
 use crate::records::backup::missing::Missing;
 use crate::repair::cluster_view::{ClusterView, Collection};
-use crate::shutdown::hand_over::{Collections, HandOverHopeless, can_save_alone};
+use crate::shutdown::hand_over::{Collections, HandOverFailure, can_save_alone};
 
 /// The inputs to the final backup decision, once the stopping task's replicas cannot be handed over to other nodes.
 #[derive(Clone, Copy, Debug)]
@@ -27,25 +27,25 @@ pub struct FinalBackupInput<'a> {
     /// Whether an operator has paused the controller.
     pub paused: bool,
     /// Why the hand-over was abandoned.
-    pub futile: &'a HandOverHopeless,
+    pub hand_over_failure: &'a HandOverFailure,
     /// The last observation.
-    pub seen: &'a Observation,
+    pub observation: &'a Observation,
     /// The collections according to the local Qdrant.
     pub collections: &'a Collections,
     /// The time until SIGKILL, minus the time that Qdrant needs to shut down.
-    pub left: Duration,
+    pub time_left: Duration,
 }
 
 /// How a final backup is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FinalBackupWay {
+pub enum FinalBackupMode {
     /// This task makes the backup alone, with Qdrant isolated. No other peer holds any data.
     Alone,
     /// All stopping tasks make one backup together.
     Together,
     /// This task makes the backup alone, while the only other peer keeps running. Collections that moved to that peer
     /// are recorded as missing.
-    Unmoved,
+    AloneBesideRunningPeer,
 }
 
 /// Why no final backup is made.
@@ -53,7 +53,7 @@ pub enum FinalBackupWay {
 pub enum NoFinalBackup {
     /// The cluster continues without this task, or this task runs no peer.
     #[display("no data is lost when this task stops")]
-    NotTheEnd,
+    ClusterContinues,
     /// Qdrant is not running, and no other peer holds its data.
     #[display(
         "Qdrant is not running, so writes since the latest backup will be lost with this disk"
@@ -70,7 +70,7 @@ pub enum NoFinalBackup {
     Restoring,
     /// The collections could not be read from Qdrant. Holds the error message.
     #[display("cannot read the collections from Qdrant: {_0}")]
-    Unread(String),
+    Unreadable(String),
     /// The cluster has no collections.
     #[display("there are no collections to back up")]
     Empty,
@@ -78,7 +78,7 @@ pub enum NoFinalBackup {
     #[display(
         "peer {_1} also has a replica of {_0}, and may have accepted writes that this task does not have"
     )]
-    Elsewhere(ShardRef, PeerId),
+    ReplicasElsewhere(ShardRef, PeerId),
     /// The stop timeout is used up.
     #[display("no time is left before SIGKILL")]
     NoTime,
@@ -89,7 +89,7 @@ impl NoFinalBackup {
     pub fn is_a_loss(&self) -> bool {
         matches!(
             self,
-            Self::NotRunning | Self::Paused | Self::Unread(_) | Self::NoTime
+            Self::NotRunning | Self::Paused | Self::Unreadable(_) | Self::NoTime
         )
     }
 }
@@ -97,7 +97,7 @@ impl NoFinalBackup {
 /// Whether a retry of the final backup could include the `missing` shard or collection. A shard without any Active
 /// replica, such as one left by an aborted `replicate_points`, can never be included. It must not block the backup, or
 /// the latest writes of all other collections would be lost.
-pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
+pub fn could_retry_include(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
     let shard = missing
         .shard
         .and_then(|id| view.collection(name)?.shards.get(&id));
@@ -108,16 +108,16 @@ pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) 
 ///
 /// # Errors
 /// Returns the reason why none is made.
-pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay, NoFinalBackup> {
-    let seen = input.seen;
+pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupMode, NoFinalBackup> {
+    let seen = input.observation;
     let us = seen.peer_id();
     let only_here = us.is_some_and(|us| can_save_alone(seen, input.collections, us));
-    let ends = match input.futile {
-        HandOverHopeless::NoPeer => false,
+    let ends = match input.hand_over_failure {
+        HandOverFailure::NoPeer => false,
         // No other peer holds these shards, even if the cluster continues.
-        HandOverHopeless::OnlyCopies(_) | HandOverHopeless::TooSlow => true,
-        HandOverHopeless::NoConsensus | HandOverHopeless::Held => only_here,
-        other => other.is_the_end_of_all(),
+        HandOverFailure::OnlyReplicas(_) | HandOverFailure::TooSlow => true,
+        HandOverFailure::NoConsensus | HandOverFailure::ControllerPaused => only_here,
+        other => other.is_whole_cluster_stopping(),
     };
     let label = seen.disk.label.as_ref();
     let label = label.filter(|label| label.stage == Stage::Member);
@@ -125,15 +125,15 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay
     // the data.
     let holds_all = seen.disk.voters.len() == 1
         && seen.disk.collections
-        && label.is_some_and(|label| label.ended.is_none() && !label.restore);
-    if holds_all && input.backups && !matches!(seen.child, Child::Running(_)) {
+        && label.is_some_and(|label| label.final_backup.is_none() && !label.restore);
+    if holds_all && input.backups && !matches!(seen.qdrant_process, QdrantProcess::Running(_)) {
         return Err(NoFinalBackup::NotRunning);
     }
     let Some(label) = label.filter(|_| ends) else {
-        return Err(NoFinalBackup::NotTheEnd);
+        return Err(NoFinalBackup::ClusterContinues);
     };
-    if !matches!(seen.child, Child::Running(_)) {
-        return Err(NoFinalBackup::NotTheEnd);
+    if !matches!(seen.qdrant_process, QdrantProcess::Running(_)) {
+        return Err(NoFinalBackup::ClusterContinues);
     }
     if !input.backups {
         return Err(NoFinalBackup::Off);
@@ -144,19 +144,24 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay
     if label.restore {
         return Err(NoFinalBackup::Restoring);
     }
-    let us = us.ok_or_else(|| NoFinalBackup::Unread("its peer id is unknown".to_owned()))?;
-    let way = match (all_here(input.collections, us), input.futile) {
+    let us = us.ok_or_else(|| NoFinalBackup::Unreadable("its peer id is unknown".to_owned()))?;
+    let way = match (
+        ensure_all_replicas_local(input.collections, us),
+        input.hand_over_failure,
+    ) {
         (Err(NoFinalBackup::Empty), _) => return Err(NoFinalBackup::Empty),
         // Peers without replicas still vote, and the local view that all replicas are here may be outdated.
-        (_, HandOverHopeless::AllEnd) => FinalBackupWay::Together,
-        (Err(_), _) | (_, HandOverHopeless::NoConsensus) if only_here => FinalBackupWay::Unmoved,
+        (_, HandOverFailure::AllStopping) => FinalBackupMode::Together,
+        (Err(_), _) | (_, HandOverFailure::NoConsensus) if only_here => {
+            FinalBackupMode::AloneBesideRunningPeer
+        }
         // The collections are read again once Qdrant is isolated, and isolating the only peer affects no other node.
-        (Ok(()), _) | (Err(NoFinalBackup::Unread(_)), HandOverHopeless::Alone) => {
-            FinalBackupWay::Alone
+        (Ok(()), _) | (Err(NoFinalBackup::Unreadable(_)), HandOverFailure::Alone) => {
+            FinalBackupMode::Alone
         }
         (Err(why), _) => return Err(why),
     };
-    match input.left.is_zero() {
+    match input.time_left.is_zero() {
         true => Err(NoFinalBackup::NoTime),
         false => Ok(way),
     }
@@ -171,14 +176,14 @@ pub fn all_known(
 ) -> Result<Vec<(&CollectionName, &Collection)>, NoFinalBackup> {
     let all = match collections {
         Observed::Known(all) => all,
-        Observed::Unknown(why) => return Err(NoFinalBackup::Unread(why.clone())),
+        Observed::Unknown(why) => return Err(NoFinalBackup::Unreadable(why.clone())),
     };
     if all.is_empty() {
         return Err(NoFinalBackup::Empty);
     }
     let known = all.iter().map(|(name, there)| match there {
         Observed::Known(there) => Ok((name, there)),
-        Observed::Unknown(why) => Err(NoFinalBackup::Unread(format!("{name}: {why}"))),
+        Observed::Unknown(why) => Err(NoFinalBackup::Unreadable(format!("{name}: {why}"))),
     });
     known.collect()
 }
@@ -187,11 +192,14 @@ pub fn all_known(
 ///
 /// # Errors
 /// Fails if another peer holds or is receiving a replica, or as [`all_known`] does.
-pub fn all_here(collections: &Collections, us: PeerId) -> Result<(), NoFinalBackup> {
+pub fn ensure_all_replicas_local(
+    collections: &Collections,
+    us: PeerId,
+) -> Result<(), NoFinalBackup> {
     for (name, there) in all_known(collections)? {
         if let Some((shard, peer)) = other(there, us) {
             let collection = name.clone();
-            return Err(NoFinalBackup::Elsewhere(
+            return Err(NoFinalBackup::ReplicasElsewhere(
                 ShardRef { collection, shard },
                 peer,
             ));
@@ -214,7 +222,7 @@ fn other(there: &Collection, us: PeerId) -> Option<(crate::names::ShardId, PeerI
 }
 
 /// Whether a final backup is unlikely to finish in the time `left`, given how long the latest backup `took`.
-pub fn is_tight(took: Duration, left: Duration) -> bool {
+pub fn is_likely_to_time_out(took: Duration, left: Duration) -> bool {
     // Allow a 25 % margin: Qdrant is restarted first, and all machines are busier during a full shutdown.
     took.saturating_mul(5) > left.saturating_mul(4)
 }

@@ -15,11 +15,11 @@ use derive_more::Display;
 use crate::ids::PeerId;
 use crate::membership::own_removal::listing_reports;
 use crate::names::{CollectionName, ShardRef};
-use crate::observation::{Child, Observation, Probe, Qdrant};
+use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{NodeReport, NodeState, Stage};
 use crate::repair::cluster_view::{Collection, Shard};
-use crate::settings::{ELECTION, Settings};
+use crate::settings::{ELECTION_TIME, Settings};
 
 /// All collections according to the local Qdrant.
 pub type Collections = Observed<BTreeMap<CollectionName, Observed<Collection>>>;
@@ -28,17 +28,17 @@ pub type Collections = Observed<BTreeMap<CollectionName, Observed<Collection>>>;
 #[derive(Clone, Copy, Debug)]
 pub struct HandOverInput<'a> {
     /// The current iteration's observation.
-    pub seen: &'a Observation,
+    pub observation: &'a Observation,
     /// The collections according to the local Qdrant.
     pub collections: &'a Collections,
     /// Whether the controller is paused or in plan-only mode.
-    pub held: bool,
+    pub is_controller_paused: bool,
     /// Whether this task is still serving clients. The hand-over does not start until it has stopped serving.
-    pub lingers: bool,
+    pub is_lingering: bool,
     /// Whether backups are enabled and a final backup would need all the remaining time.
     pub backup_is_due: bool,
     /// The time since the previous iteration.
-    pub passed: Duration,
+    pub elapsed: Duration,
 }
 
 /// Whether a stopping task keeps waiting for the hand-over.
@@ -53,43 +53,43 @@ pub enum HandOverDecision {
         quiet: bool,
     },
     /// Further waiting is pointless.
-    GiveUp(HandOverHopeless),
+    Abandon(HandOverFailure),
 }
 
 /// Why a hand-over cannot succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HandOverHopeless {
+pub enum HandOverFailure {
     /// This task's Qdrant is not a member of the cluster, or is not running.
     NoPeer,
     /// This is the only peer.
     Alone,
     /// No other member is reachable.
-    NobodyAnswers,
+    NoPeerReachable,
     /// All other reachable members are stopping too.
-    AllEnd,
+    AllStopping,
     /// There is no leader, or Raft does not commit.
     NoConsensus,
     /// The controller is paused or in plan-only mode.
-    Held,
+    ControllerPaused,
     /// These shards have their only replica on this peer, and no transfer has started.
-    OnlyCopies(BTreeSet<ShardRef>),
+    OnlyReplicas(BTreeSet<ShardRef>),
     /// Collections that exist only on this peer were not moved in time.
     TooSlow,
 }
 
-impl fmt::Display for HandOverHopeless {
+impl fmt::Display for HandOverFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoPeer => f.write_str("this task is not a member of the cluster"),
             Self::Alone => f.write_str("this is the only peer"),
-            Self::NobodyAnswers => f.write_str("no other member is reachable"),
-            Self::AllEnd => f.write_str("every other member is being stopped too"),
+            Self::NoPeerReachable => f.write_str("no other member is reachable"),
+            Self::AllStopping => f.write_str("every other member is being stopped too"),
             Self::NoConsensus => f.write_str("the cluster has no leader or cannot commit"),
-            Self::Held => f.write_str("the controller is paused or in dry-run mode"),
+            Self::ControllerPaused => f.write_str("the controller is paused or in dry-run mode"),
             Self::TooSlow => {
                 f.write_str("shards whose only replica is on this task were not moved within half of the stop timeout")
             }
-            Self::OnlyCopies(shards) => {
+            Self::OnlyReplicas(shards) => {
                 write!(f, "these shards have their only replica on this task and are not being moved:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
@@ -100,14 +100,14 @@ impl fmt::Display for HandOverHopeless {
 /// Tracks the current obstacle to the hand-over and its duration, because it may be transient.
 #[derive(Clone, Debug, Default)]
 pub struct HandOver {
-    hindered: Option<(HandOverHopeless, Duration)>,
+    hindered: Option<(HandOverFailure, Duration)>,
 }
 
 impl HandOver {
     /// Decides whether to keep waiting for the hand-over, tolerating transient obstacles for a grace period.
-    pub fn verdict(&mut self, settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
+    pub fn decide(&mut self, settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
         let why = match decide_hand_over(settings, input) {
-            HandOverDecision::GiveUp(why) => why,
+            HandOverDecision::Abandon(why) => why,
             verdict => {
                 self.hindered = None;
                 return verdict;
@@ -115,25 +115,25 @@ impl HandOver {
         };
         // An election takes seconds, and a single probe can fail.
         let grace_period = match why {
-            HandOverHopeless::NoConsensus => ELECTION,
-            HandOverHopeless::NobodyAnswers => settings.heartbeat,
+            HandOverFailure::NoConsensus => ELECTION_TIME,
+            HandOverFailure::NoPeerReachable => settings.heartbeat,
             // A member that is only briefly unreachable may not be stopping.
-            HandOverHopeless::AllEnd if !all_listed_end(settings, input.seen) => {
+            HandOverFailure::AllStopping if !all_listed_end(settings, input.observation) => {
                 short_wait(settings)
             }
-            HandOverHopeless::OnlyCopies(_) => ONLY_COPIES,
+            HandOverFailure::OnlyReplicas(_) => ONLY_REPLICAS,
             _ => Duration::ZERO,
         };
-        let counts = !(input.lingers && matches!(why, HandOverHopeless::OnlyCopies(_)));
+        let counts = !(input.is_lingering && matches!(why, HandOverFailure::OnlyReplicas(_)));
         let lasted = match &self.hindered {
             Some((before, lasted)) if *before == why && counts => {
-                lasted.saturating_add(input.passed)
+                lasted.saturating_add(input.elapsed)
             }
             _ => Duration::ZERO,
         };
         self.hindered = Some((why.clone(), lasted));
         match lasted >= grace_period {
-            true => HandOverDecision::GiveUp(why),
+            true => HandOverDecision::Abandon(why),
             false => HandOverDecision::Wait,
         }
     }
@@ -142,7 +142,7 @@ impl HandOver {
 /// How long the controller may take to start moving this task's only replicas, once the task has stopped serving
 /// clients. The controller delays the move in case all tasks are being stopped, because they then make a final backup
 /// together.
-const ONLY_COPIES: Duration = Duration::from_secs(12);
+const ONLY_REPLICAS: Duration = Duration::from_secs(12);
 
 /// One heartbeat interval, capped so that a long interval does not use up the stop timeout. Node reports are refreshed
 /// more often than heartbeats.
@@ -151,17 +151,18 @@ pub(crate) fn short_wait(settings: &Settings) -> Duration {
 }
 
 fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
-    let seen = input.seen;
+    let seen = input.observation;
     let stage = seen.disk.label.as_ref().map(|label| label.stage);
-    let (Some(Stage::Member), Child::Running(qdrant)) = (stage, &seen.child) else {
-        return HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
+    let (Some(Stage::Member), QdrantProcess::Running(qdrant)) = (stage, &seen.qdrant_process)
+    else {
+        return HandOverDecision::Abandon(HandOverFailure::NoPeer);
     };
     let us = match qdrant {
         Observed::Known(qdrant) => Some(qdrant.peer_id),
         Observed::Unknown(_) => seen.disk.peer_id,
     };
     let Some(us) = us else {
-        return HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
+        return HandOverDecision::Abandon(HandOverFailure::NoPeer);
     };
     if is_out_of_cluster(settings, seen, us) {
         let quiet = matches!(qdrant, Observed::Known(qdrant) if qdrant.consensus_stopped);
@@ -170,39 +171,40 @@ fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDe
     let mut others = other_members(settings, seen).peekable();
     if others.peek().is_none() {
         let why = match qdrant {
-            Observed::Known(qdrant) if qdrant.peers.len() < 2 => HandOverHopeless::Alone,
-            _ => HandOverHopeless::NobodyAnswers,
+            Observed::Known(qdrant) if qdrant.peers.len() < 2 => HandOverFailure::Alone,
+            _ => HandOverFailure::NoPeerReachable,
         };
-        return HandOverDecision::GiveUp(why);
+        return HandOverDecision::Abandon(why);
     }
-    if others.all(|report| report.details.ending) {
-        return HandOverDecision::GiveUp(match is_last_peer(qdrant, us) {
-            true => HandOverHopeless::Alone,
-            false => HandOverHopeless::AllEnd,
+    if others.all(|report| report.details.is_stopping) {
+        return HandOverDecision::Abandon(match is_last_peer(qdrant, us) {
+            true => HandOverFailure::Alone,
+            false => HandOverFailure::AllStopping,
         });
     }
     if let Observed::Known(qdrant) = qdrant
-        && (!qdrant.has_leader || qdrant.commits == Some(false))
+        && (!qdrant.has_leader || qdrant.can_commit == Some(false))
     {
-        return HandOverDecision::GiveUp(HandOverHopeless::NoConsensus);
+        return HandOverDecision::Abandon(HandOverFailure::NoConsensus);
     }
-    if input.held {
-        return HandOverDecision::GiveUp(HandOverHopeless::Held);
+    if input.is_controller_paused {
+        return HandOverDecision::Abandon(HandOverFailure::ControllerPaused);
     }
     let saves =
         can_save_alone(seen, input.collections, us) && !is_half_moved(input.collections, us);
-    if input.backup_is_due && !input.lingers && saves {
-        return HandOverDecision::GiveUp(HandOverHopeless::TooSlow);
+    if input.backup_is_due && !input.is_lingering && saves {
+        return HandOverDecision::Abandon(HandOverFailure::TooSlow);
     }
-    let alone: Vec<ShortShard> = short_shards(settings, seen, input.collections)
-        .into_iter()
-        .filter(|short| short.elsewhere == 0)
-        .collect();
+    let alone: Vec<UnderReplicatedShard> =
+        under_replicated_shards(settings, seen, input.collections)
+            .into_iter()
+            .filter(|short| short.elsewhere == 0)
+            .collect();
     // Keep waiting if a replication factor above 1 may still produce another replica, or if a transfer is running.
     let moves = is_source(input.collections, us);
-    if !alone.is_empty() && alone.iter().all(|short| short.wanted <= 1) && !moves {
+    if !alone.is_empty() && alone.iter().all(|short| short.desired <= 1) && !moves {
         let shards = alone.into_iter().map(|short| short.shard).collect();
-        return HandOverDecision::GiveUp(HandOverHopeless::OnlyCopies(shards));
+        return HandOverDecision::Abandon(HandOverFailure::OnlyReplicas(shards));
     }
     HandOverDecision::Wait
 }
@@ -223,8 +225,13 @@ fn is_only_holder(shard: &Shard, peer: PeerId) -> bool {
 
 /// Whether a backup of this peer alone would save at least one collection. That requires at most two voters: a majority
 /// without this peer would keep creating collections and backups, which this backup would contradict.
-pub(crate) fn can_save_alone(seen: &Observation, collections: &Collections, us: PeerId) -> bool {
-    seen.disk.voters.len() <= 2 && known(collections).any(|collection| is_only_on(collection, us))
+pub(crate) fn can_save_alone(
+    observation: &Observation,
+    collections: &Collections,
+    us: PeerId,
+) -> bool {
+    observation.disk.voters.len() <= 2
+        && known(collections).any(|collection| is_only_on(collection, us))
 }
 
 /// Whether a collection has some shards only on this peer and others elsewhere. A backup of this peer alone cannot save
@@ -252,24 +259,24 @@ fn is_source(collections: &Collections, us: PeerId) -> bool {
 }
 
 /// Whether all other peers in the local Raft configuration report that they are stopping.
-fn all_listed_end(settings: &Settings, seen: &Observation) -> bool {
-    let ending = other_members(settings, seen).filter(|report| report.details.ending);
-    let ending: BTreeSet<_> = ending.filter_map(|report| report.peer_id).collect();
-    match &seen.child {
-        Child::Running(Observed::Known(qdrant)) => {
+fn all_listed_end(settings: &Settings, observation: &Observation) -> bool {
+    let stopping = other_members(settings, observation).filter(|report| report.details.is_stopping);
+    let stopping: BTreeSet<_> = stopping.filter_map(|report| report.peer_id).collect();
+    match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) => {
             let mut others = qdrant.peers.iter().filter(|peer| **peer != qdrant.peer_id);
-            others.all(|peer| ending.contains(peer))
+            others.all(|peer| stopping.contains(peer))
         }
         _ => false,
     }
 }
 
-impl HandOverHopeless {
+impl HandOverFailure {
     /// Whether no other node remains that could take over this task's data.
-    pub fn is_the_end_of_all(&self) -> bool {
+    pub fn is_whole_cluster_stopping(&self) -> bool {
         matches!(
             self,
-            Self::NoPeer | Self::Alone | Self::NobodyAnswers | Self::AllEnd
+            Self::NoPeer | Self::Alone | Self::NoPeerReachable | Self::AllStopping
         )
     }
 }
@@ -277,13 +284,13 @@ impl HandOverHopeless {
 /// Whether other nodes may still list this peer after the hand-over. Its heartbeat record must then stay, because they
 /// rely on the stopped heartbeat to detect that the task is gone; the controller removes the record later. `verdict` is
 /// `None` if the hand-over had no result.
-pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool {
+pub fn may_still_be_in_raft(verdict: Option<&HandOverDecision>, observation: &Observation) -> bool {
     match verdict {
-        Some(HandOverDecision::Done { .. } | HandOverDecision::GiveUp(HandOverHopeless::Alone)) => {
+        Some(HandOverDecision::Done { .. } | HandOverDecision::Abandon(HandOverFailure::Alone)) => {
             false
         }
         // Qdrant may merely be in its restart backoff, in which case other nodes still list this peer.
-        Some(HandOverDecision::GiveUp(HandOverHopeless::NoPeer)) => seen.disk.joined,
+        Some(HandOverDecision::Abandon(HandOverFailure::NoPeer)) => observation.disk.joined,
         _ => true,
     }
 }
@@ -291,25 +298,34 @@ pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool
 /// Whether this peer has been removed, according to the local Qdrant or the leader. A removed peer does not always
 /// learn of its removal (docs/qdrant.md). After a leader removes itself, there is no leader for some seconds and its
 /// Qdrant may be suspended (R9), so a majority of the members decides instead.
-pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: PeerId) -> bool {
+pub(crate) fn is_out_of_cluster(
+    settings: &Settings,
+    observation: &Observation,
+    us: PeerId,
+) -> bool {
     let unlisted = |report: &NodeReport| !report.peers.is_empty() && !report.peers.contains(&us);
-    let others = || other_members(settings, seen);
+    let others = || other_members(settings, observation);
     // A Qdrant that applies its own removal forgets all other peers.
-    let forgot = match &seen.child {
-        Child::Running(known @ Observed::Known(qdrant)) => {
+    let forgot = match &observation.qdrant_process {
+        QdrantProcess::Running(known @ Observed::Known(qdrant)) => {
             !is_last_peer(known, us) && qdrant.peers.iter().all(|peer| *peer == us)
         }
         _ => false,
     };
     let majority = || {
-        let unanswered = matches!(seen.child, Child::Running(Observed::Unknown(_)));
-        let mut label = seen.disk.label.iter();
+        let unanswered = matches!(
+            observation.qdrant_process,
+            QdrantProcess::Running(Observed::Unknown(_))
+        );
+        let mut label = observation.disk.label.iter();
         unanswered
-            && !others().any(|report| report.leads)
-            && label.any(|label| listing_reports(settings, seen, label, us).majority_excludes_us())
+            && !others().any(|report| report.is_leader)
+            && label.any(|label| {
+                listing_reports(settings, observation, label, us).majority_excludes_us()
+            })
     };
     (forgot && others().next().is_some())
-        || others().any(|report| report.leads && unlisted(report))
+        || others().any(|report| report.is_leader && unlisted(report))
         || majority()
 }
 
@@ -318,49 +334,56 @@ pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: Pee
 fn is_last_peer(qdrant: &Observed<Qdrant>, us: PeerId) -> bool {
     qdrant.known().is_some_and(|qdrant| {
         let alone = qdrant.peers.iter().all(|peer| *peer == us);
-        alone && qdrant.leads && !qdrant.consensus_stopped
+        alone && qdrant.is_leader && !qdrant.consensus_stopped
     })
 }
 
 /// The other reachable members of this generation.
 pub(crate) fn other_members<'a>(
     settings: &'a Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
 ) -> impl Iterator<Item = &'a NodeReport> {
-    let generation = seen.disk.label.as_ref().map(|label| &label.generation);
-    seen.peers.values().filter_map(move |probe| match probe {
-        Probe::Task { report, .. }
-            if report.service == settings.service
-                && report.state == NodeState::Member
-                && report.generation.as_ref() == generation =>
-        {
-            Some(report.as_ref())
-        }
-        _ => None,
-    })
+    let generation = observation
+        .disk
+        .label
+        .as_ref()
+        .map(|label| &label.generation);
+    observation
+        .peers
+        .values()
+        .filter_map(move |probe| match probe {
+            Probe::Task { report, .. }
+                if report.service == settings.service
+                    && report.state == NodeState::Member
+                    && report.generation.as_ref() == generation =>
+            {
+                Some(report.as_ref())
+            }
+            _ => None,
+        })
 }
 
 /// A shard with a replica on this task and too few replicas on the remaining nodes.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-#[display("{shard} has {elsewhere} of {wanted} replicas elsewhere")]
-pub struct ShortShard {
+#[display("{shard} has {elsewhere} of {desired} replicas elsewhere")]
+pub struct UnderReplicatedShard {
     /// The under-replicated shard.
     pub shard: ShardRef,
     /// The number of Active replicas on reachable members that are not stopping.
     pub elsewhere: usize,
     /// The collection's replication factor.
-    pub wanted: u32,
+    pub desired: u32,
 }
 
 /// The shards that will be under-replicated once this task has stopped, according to the local Qdrant.
-pub fn short_shards(
+pub fn under_replicated_shards(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     collections: &Collections,
-) -> Vec<ShortShard> {
-    let us = seen.peer_id();
-    let stay: BTreeSet<PeerId> = other_members(settings, seen)
-        .filter(|report| !report.details.ending && report.serves)
+) -> Vec<UnderReplicatedShard> {
+    let us = observation.peer_id();
+    let stay: BTreeSet<PeerId> = other_members(settings, observation)
+        .filter(|report| !report.details.is_stopping && report.is_serving)
         .filter_map(|report| report.peer_id)
         .collect();
     let known = collections.known().into_iter().flatten();
@@ -374,15 +397,15 @@ pub fn short_shards(
                 .iter()
                 .filter(|(_, replica)| replica.is_active());
             let elsewhere = active.filter(|(peer, _)| stay.contains(peer)).count();
-            if elsewhere < usize::try_from(collection.factor).unwrap_or(usize::MAX) {
+            if elsewhere < usize::try_from(collection.replication_factor).unwrap_or(usize::MAX) {
                 let shard = ShardRef {
                     collection: name.clone(),
                     shard: *id,
                 };
-                all.push(ShortShard {
+                all.push(UnderReplicatedShard {
                     shard,
                     elsewhere,
-                    wanted: collection.factor,
+                    desired: collection.replication_factor,
                 });
             }
         }

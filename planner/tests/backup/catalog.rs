@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::catalog::{BackupContents, KnownBackup};
-use planner::backup::restore::decision::{DecidedRestore, RestoreDecision};
-use planner::backup::restore::deleted_collections::{accepted, deleted, lost};
-use planner::backup::restore::everything::empty;
+use planner::backup::catalog::{BackupContents, CatalogedBackup};
+use planner::backup::restore::decision::{RestoreChoice, RestoreDecision};
+use planner::backup::restore::deleted_collections::{
+    accepted_as_deleted, deletions_to_record, lost_if_only_restoring,
+};
+use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionIndex;
@@ -25,7 +27,7 @@ fn verification(
     let checked = checked.iter().map(|(index, shard, wrong)| CheckedFile {
         index: CollectionIndex(*index),
         shard: ShardId(*shard),
-        wrong: wrong.map(str::to_owned),
+        corruption: wrong.map(str::to_owned),
     });
     VerificationRecord {
         format: 1,
@@ -47,7 +49,7 @@ const ARTICLES: [(u32, u32, Option<&str>); 2] = [(0, 0, None), (0, 1, None)];
 #[test]
 fn collection_is_verified_when_all_its_files_are() {
     let none = of(&[]);
-    assert!(none.is_complete() && none.verified().is_none());
+    assert!(none.is_complete() && none.verified_level().is_none());
     let some = of(&[verification(
         VerificationLevel::L0,
         "1.19.0",
@@ -64,12 +66,12 @@ fn collection_is_verified_when_all_its_files_are() {
         Some(VerificationLevel::L0)
     );
     assert_eq!(summary.collections[&name("notes")].verified, None);
-    assert_eq!(summary.verified(), None, "notes is not verified");
+    assert_eq!(summary.verified_level(), None, "notes is not verified");
     let all = of(&[
         verification(VerificationLevel::L2, "1.18.3", &ARTICLES),
         verification(VerificationLevel::L1, "1.19.0", &[(1, 0, None)]),
     ]);
-    assert_eq!(all.verified(), Some(VerificationLevel::L1));
+    assert_eq!(all.verified_level(), Some(VerificationLevel::L1));
 }
 
 #[test]
@@ -82,10 +84,10 @@ fn archive_that_failed_verification_stays_failed() {
     let good = verification(VerificationLevel::L2, "1.19.0", &ARTICLES);
     let summary = of(&[bad, good]);
     let articles = summary.collections[&name("articles")];
-    assert!(articles.complete && articles.failed && !articles.is_good());
-    assert!(summary.collections[&name("notes")].is_good());
-    assert!(!summary.is_complete() && summary.has_complete());
-    assert_eq!(summary.verified(), None);
+    assert!(articles.complete && articles.failed_verification && !articles.is_restorable());
+    assert!(summary.collections[&name("notes")].is_restorable());
+    assert!(!summary.is_complete() && summary.has_complete_collection());
+    assert_eq!(summary.verified_level(), None);
 }
 
 #[test]
@@ -145,13 +147,13 @@ fn failed_test_restore_by_another_version_does_not_count() {
 }
 
 fn ended(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     generation_: u64,
     present: &[&str],
     accepted: &[&str],
 ) -> Vec<String> {
     let next = backup_id("20260228T120000Z");
-    let found = deleted(
+    let found = deletions_to_record(
         backups,
         next,
         &generation(generation_),
@@ -168,7 +170,7 @@ fn ended(
 fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
     let ours = generation(2);
     let done = |uuid: &str| CollectionProgress::Done { uuid: uuid.into() };
-    let mut record = empty(ours.clone());
+    let mut record = initial_progress(ours.clone());
     record.backup = Some(backup_id("20260228T090000Z"));
     record.collections = BTreeMap::from([
         (name("a"), done("1")),
@@ -176,33 +178,44 @@ fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
         (name("c"), CollectionProgress::Failed("of no use".into())),
     ]);
     // Nothing is served until the restore has finished.
-    assert!(accepted(&ours, Some(&record), None).is_empty());
+    assert!(accepted_as_deleted(&ours, Some(&record), None).is_empty());
     record.finished = true;
-    assert_eq!(accepted(&ours, Some(&record), None), names(&["a", "b"]));
+    assert_eq!(
+        accepted_as_deleted(&ours, Some(&record), None),
+        names(&["a", "b"])
+    );
     // The restore progress of one generation does not apply to another.
-    assert!(accepted(&generation(3), Some(&record), None).is_empty());
+    assert!(accepted_as_deleted(&generation(3), Some(&record), None).is_empty());
 
-    let decision = |what, generation_| RestoreDecision {
+    let decision = |choice, generation_| RestoreDecision {
         format: 1,
         generation: generation(generation_),
         by: "ops".into(),
         at: backup_id("20260228T100000Z").time(),
-        what,
-        lost: names(&["c"]),
+        choice,
+        lost_collections: names(&["c"]),
     };
     let (ab, abc) = (names(&["a", "b"]), names(&["a", "b", "c"]));
-    for (what, of, expected) in [
-        (DecidedRestore::AcceptLoss, 2, &abc),
-        (DecidedRestore::Use(backup_id("20260228T090000Z")), 2, &abc),
+    for (choice, of, expected) in [
+        (RestoreChoice::AcceptLoss, 2, &abc),
+        (
+            RestoreChoice::UseBackup(backup_id("20260228T090000Z")),
+            2,
+            &abc,
+        ),
         // The restore used a different backup, or the decision was for another generation.
-        (DecidedRestore::Use(backup_id("20260228T091500Z")), 2, &ab),
-        (DecidedRestore::AcceptLoss, 1, &ab),
+        (
+            RestoreChoice::UseBackup(backup_id("20260228T091500Z")),
+            2,
+            &ab,
+        ),
+        (RestoreChoice::AcceptLoss, 1, &ab),
     ] {
-        let found = accepted(&ours, Some(&record), Some(&decision(what, of)));
-        assert_eq!(found, *expected, "{what:?} of {of}");
+        let found = accepted_as_deleted(&ours, Some(&record), Some(&decision(choice, of)));
+        assert_eq!(found, *expected, "{choice:?} of {of}");
     }
     assert_eq!(
-        accepted(&ours, None, Some(&decision(DecidedRestore::AcceptLoss, 2))),
+        accepted_as_deleted(&ours, None, Some(&decision(RestoreChoice::AcceptLoss, 2))),
         names(&["c"])
     );
 }
@@ -214,15 +227,24 @@ fn lost_collections_are_those_in_any_backup_without_a_recorded_deletion() {
         seen("20260228T091500Z", &["a", "d"]),
         seen("20260228T093000Z", &["a"]),
     ];
-    contents(&mut backups[1]).all = false;
+    contents(&mut backups[1]).covers_all_collections = false;
     let newest = contents(&mut backups[2]);
     newest
-        .deleted
+        .deleted_collections
         .insert(name("b"), backup_id("20260228T093000Z"));
-    assert_eq!(lost(&backups, &names(&["a"])), names(&["c", "d"]));
-    assert_eq!(lost(&backups, &names(&[])), names(&["a", "c", "d"]));
+    assert_eq!(
+        lost_if_only_restoring(&backups, &names(&["a"])),
+        names(&["c", "d"])
+    );
+    assert_eq!(
+        lost_if_only_restoring(&backups, &names(&[])),
+        names(&["a", "c", "d"])
+    );
     backups[1].tombstoned = true;
-    assert_eq!(lost(&backups, &names(&["a"])), names(&["c"]));
+    assert_eq!(
+        lost_if_only_restoring(&backups, &names(&["a"])),
+        names(&["c"])
+    );
 }
 
 #[test]
@@ -244,7 +266,7 @@ fn deletion_within_one_generation_is_recorded() {
 #[test]
 fn deletion_stays_recorded_until_the_collection_is_recreated_or_in_no_backup() {
     let mut newest = seen("20260228T093000Z", &["a"]);
-    contents(&mut newest).deleted = BTreeMap::from([
+    contents(&mut newest).deleted_collections = BTreeMap::from([
         (name("b"), backup_id("20260228T093000Z")),
         (name("c"), backup_id("20260101T000000Z")),
     ]);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use planner::backup::catalog::{BackupState, KnownBackup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::restore::choose::{
-    ChosenBackup, SkipReason, WantedCollections, choose_after_total_loss, choose_backup_to_restore,
-    unexplained_losses,
+    ChosenBackup, DesiredCollections, SkipReason, choose_after_total_loss,
+    choose_backup_to_restore, unexplained_losses,
 };
-use planner::backup::restore::everything::empty;
+use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::records::backup::ids::BackupId;
 
 use crate::sample::{backup_id, contents, generation, name, names, seen, standing};
@@ -17,7 +17,7 @@ const OLD: &str = "20260228T090000Z";
 const MIDDLE: &str = "20260228T091500Z";
 const NEW: &str = "20260228T093000Z";
 
-fn three(complete: &[&str]) -> [KnownBackup; 3] {
+fn three(complete: &[&str]) -> [CatalogedBackup; 3] {
     [
         seen(OLD, complete),
         seen(MIDDLE, complete),
@@ -25,14 +25,14 @@ fn three(complete: &[&str]) -> [KnownBackup; 3] {
     ]
 }
 
-fn all(backups: &[KnownBackup]) -> ChosenBackup {
-    choose_backup_to_restore(backups, &WantedCollections::All, &BTreeSet::new())
+fn all(backups: &[CatalogedBackup]) -> ChosenBackup {
+    choose_backup_to_restore(backups, &DesiredCollections::All, &BTreeSet::new())
 }
 
-fn these(backups: &[KnownBackup], wanted: &[&str]) -> ChosenBackup {
+fn these(backups: &[CatalogedBackup], wanted: &[&str]) -> ChosenBackup {
     choose_backup_to_restore(
         backups,
-        &WantedCollections::These(names(wanted)),
+        &DesiredCollections::Named(names(wanted)),
         &BTreeSet::new(),
     )
 }
@@ -55,7 +55,7 @@ fn the_newest_usable_backup_is_chosen() {
 
 #[test]
 fn skipped_backups_are_reported_with_their_reasons() {
-    let skip = |change: &dyn Fn(&mut KnownBackup)| {
+    let skip = |change: &dyn Fn(&mut CatalogedBackup)| {
         let mut backups = three(&["a", "b"]);
         change(&mut backups[2]);
         let choice = all(&backups);
@@ -77,8 +77,8 @@ fn skipped_backups_are_reported_with_their_reasons() {
         SkipReason::Foreign(foreign())
     );
     assert_eq!(
-        skip(&|backup| backup.state = BackupState::Unread("late".to_owned())).0,
-        SkipReason::Unread("late".to_owned())
+        skip(&|backup| backup.state = BackupState::Unreadable("late".to_owned())).0,
+        SkipReason::Unreadable("late".to_owned())
     );
     let unfinished = || BackupState::Unfinished {
         age: Duration::ZERO,
@@ -88,16 +88,16 @@ fn skipped_backups_are_reported_with_their_reasons() {
         (SkipReason::Unfinished, false)
     );
     assert_eq!(
-        skip(&|backup| contents(backup).all = false).0,
-        SkipReason::OfOne
+        skip(&|backup| contents(backup).covers_all_collections = false).0,
+        SkipReason::SingleCollectionOnly
     );
     assert_eq!(
         skip(&|backup| standing(backup, "b").complete = false),
-        (SkipReason::NotWhole(names(&["b"])), false)
+        (SkipReason::NotComplete(names(&["b"])), false)
     );
     // After a failed verification, the next backup is checked before use.
     assert_eq!(
-        skip(&|backup| standing(backup, "b").failed = true),
+        skip(&|backup| standing(backup, "b").failed_verification = true),
         (SkipReason::Failed(names(&["b"])), true)
     );
     assert_eq!(
@@ -105,7 +105,7 @@ fn skipped_backups_are_reported_with_their_reasons() {
             .collections
             .retain(|there, _| *there != name("b")))
         .0,
-        SkipReason::Fewer(names(&["b"]))
+        SkipReason::CollectionsVanished(names(&["b"]))
     );
 }
 
@@ -114,12 +114,12 @@ fn a_backup_from_which_a_restore_failed_twice_is_skipped() {
     let backups = three(&["a"]);
     let choice = choose_backup_to_restore(
         &backups,
-        &WantedCollections::All,
+        &DesiredCollections::All,
         &BTreeSet::from([backup_id(NEW)]),
     );
     assert_eq!(chosen(&choice).as_deref(), Some(MIDDLE));
     assert!(choice.verify_first);
-    assert_eq!(choice.skipped, [(backup_id(NEW), SkipReason::GivenUp)]);
+    assert_eq!(choice.skipped, [(backup_id(NEW), SkipReason::Abandoned)]);
 }
 
 #[test]
@@ -136,12 +136,14 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
     assert_eq!(unexplained_losses(&backups), names(&["b"]));
     // Once the newest backup records that `b` was deleted, that backup is chosen.
     let last = backups.last_mut().unwrap();
-    contents(last).deleted.insert(name("b"), backup_id(MIDDLE));
+    contents(last)
+        .deleted_collections
+        .insert(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
     assert!(unexplained_losses(&backups).is_empty());
     // A manual backup of one collection does not show whether the other collections still exist.
     let mut one = seen(OLD, &["c"]);
-    contents(&mut one).all = false;
+    contents(&mut one).covers_all_collections = false;
     let backups = [one, seen(MIDDLE, &["a"])];
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(MIDDLE));
 }
@@ -157,8 +159,11 @@ fn one_collection_is_taken_from_the_newest_backup_that_has_it_complete() {
     assert_eq!(
         choice.skipped,
         [
-            (backup_id(NEW), SkipReason::NotWhole(names(&["b"]))),
-            (backup_id(MIDDLE), SkipReason::Lacks(names(&["b"])))
+            (backup_id(NEW), SkipReason::NotComplete(names(&["b"]))),
+            (
+                backup_id(MIDDLE),
+                SkipReason::MissingCollection(names(&["b"]))
+            )
         ]
     );
     assert_eq!(these(&backups, &["x"]).backup, None);
@@ -176,8 +181,8 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
     let mut backups = three(&["a", "b"]);
     standing(&mut backups[2], "a").complete = false;
     for (given_up, from) in [(None, MIDDLE), (Some(backup_id(MIDDLE)), OLD)] {
-        let mut record = empty(generation(2));
-        record.given_up.extend(given_up);
+        let mut record = initial_progress(generation(2));
+        record.abandoned.extend(given_up);
         let (choice, older) = choose_after_total_loss(&backups, &record);
         assert_eq!(
             (choice.backup, choice.skipped),
@@ -186,10 +191,10 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
         assert_eq!(older, [(name("a"), backup_id(from))].into());
     }
     let mut unread = seen(MIDDLE, &[]);
-    unread.state = BackupState::Unread("it hangs".to_owned());
+    unread.state = BackupState::Unreadable("it hangs".to_owned());
     for doubt in [unread, seen(MIDDLE, &["b"]), seen(MIDDLE, &["a", "b", "c"])] {
         backups[1] = doubt;
-        let (choice, older) = choose_after_total_loss(&backups, &empty(generation(2)));
+        let (choice, older) = choose_after_total_loss(&backups, &initial_progress(generation(2)));
         assert!(
             older.is_empty() && !choice.skipped[0].1.is_settled(),
             "{choice:?}"
@@ -200,9 +205,11 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
 #[test]
 fn a_corrupt_collection_does_not_roll_back_the_others() {
     let mut backups = three(&["a", "b"]);
-    standing(&mut backups[2], "b").failed = true;
-    let mut record = empty(generation(2));
-    record.bad.insert((backup_id(MIDDLE), name("b")));
+    standing(&mut backups[2], "b").failed_verification = true;
+    let mut record = initial_progress(generation(2));
+    record
+        .corrupt_collections
+        .insert((backup_id(MIDDLE), name("b")));
     let (choice, older) = choose_after_total_loss(&backups, &record);
     assert_eq!(
         (choice.backup, choice.verify_first),
@@ -217,7 +224,7 @@ fn a_corrupt_collection_does_not_roll_back_the_others() {
         (Some(backup_id(NEW)), vec![], [].into())
     );
     // An unreadable backup might still hold an intact copy of the collection.
-    backups[0].state = BackupState::Unread("it hangs".to_owned());
+    backups[0].state = BackupState::Unreadable("it hangs".to_owned());
     let (choice, _) = choose_after_total_loss(&backups, &record);
     assert!(!choice.skipped[0].1.is_settled(), "{choice:?}");
 }
@@ -225,7 +232,7 @@ fn a_corrupt_collection_does_not_roll_back_the_others() {
 #[test]
 fn a_left_out_collection_raises_an_alarm_and_blocks_no_later_restore() {
     let mut backups = [seen(OLD, &["a", "b"]), seen(NEW, &["a"])];
-    standing(&mut backups[0], "b").failed = true;
+    standing(&mut backups[0], "b").failed_verification = true;
     assert_eq!(all(&backups).backup, Some(backup_id(NEW)));
     assert_eq!(unexplained_losses(&backups), names(&["b"]));
 }

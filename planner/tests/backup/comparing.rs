@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use planner::backup::verify::samples::{
     Comparison, Deviation, FoundPoint, Point, SampleId, SampledPoints, Samples, Score, Search,
-    compare, judge, unchanged,
+    compare, evaluate_test_restore, unchanged,
 };
 use planner::backup::verify::scratch::{NotScratch, ObservedFolder, may_remove};
 use planner::records::backup::ids::Sha256;
@@ -52,7 +52,7 @@ fn samples(before: &SampledPoints, after: &SampledPoints) -> Samples {
     Samples {
         points,
         searches,
-        sum: Sha256([0; 32]),
+        checksum: Sha256([0; 32]),
     }
 }
 
@@ -62,8 +62,8 @@ fn file(before: u64, after: u64) -> FileEntry {
         exact: true,
     };
     FileEntry {
-        before: count(before),
-        after: count(after),
+        points_before: count(before),
+        points_after: count(after),
         ..manifest().collections[0].files[0].clone()
     }
 }
@@ -74,8 +74,8 @@ fn unchanged_points_are_sampled_and_match() {
     assert_eq!((recorded.points.len(), recorded.searches.len()), (3, 1));
     assert_eq!(compare(&recorded, &sampled_points()), []);
     assert_eq!(
-        judge(&file(3, 3), 3, Some((&recorded, &sampled_points())), true),
-        Comparison::Good
+        evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &sampled_points())), true),
+        Comparison::Matches
     );
 }
 
@@ -124,8 +124,8 @@ fn every_deviation_is_found() {
         let mut restored = sampled_points();
         change(&mut restored);
         let deviations = compare(&recorded, &restored);
-        let judged = judge(&file(3, 3), 3, Some((&recorded, &restored)), true);
-        assert!(matches!(judged, Comparison::Bad(_)), "{judged:?}");
+        let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &restored)), true);
+        assert!(matches!(judged, Comparison::Differs(_)), "{judged:?}");
         deviations
     };
     assert_eq!(
@@ -166,11 +166,11 @@ fn another_version_may_serialise_differently_but_not_lose_a_point() {
     let recorded = samples(&sampled_points(), &sampled_points());
     let mut printed = sampled_points();
     printed.points.get_mut(&id(1)).unwrap().payload = Sha256([9; 32]);
-    let judged = judge(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(matches!(judged, Comparison::Unclear(_)), "{judged:?}");
+    let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
+    assert!(matches!(judged, Comparison::Inconclusive(_)), "{judged:?}");
     printed.points.remove(&id(2));
-    let judged = judge(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(matches!(judged, Comparison::Bad(_)), "{judged:?}");
+    let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
+    assert!(matches!(judged, Comparison::Differs(_)), "{judged:?}");
 }
 
 #[test]
@@ -178,12 +178,18 @@ fn count_alone_never_fails_a_file() {
     let recorded = samples(&sampled_points(), &sampled_points());
     let compared = Some((&recorded, &sampled_points()));
     // A client added and deleted points during the backup.
-    assert_eq!(judge(&file(10, 10), 7, compared, true), Comparison::Good);
-    let alone = |points| judge(&file(10, 12), points, None, true);
-    assert_eq!(alone(11), Comparison::Good);
-    assert!(matches!(alone(9), Comparison::Unclear(_)));
-    assert!(matches!(alone(0), Comparison::Unclear(_)));
-    assert_eq!(judge(&file(0, 0), 0, None, true), Comparison::Good);
+    assert_eq!(
+        evaluate_test_restore(&file(10, 10), 7, compared, true),
+        Comparison::Matches
+    );
+    let alone = |points| evaluate_test_restore(&file(10, 12), points, None, true);
+    assert_eq!(alone(11), Comparison::Matches);
+    assert!(matches!(alone(9), Comparison::Inconclusive(_)));
+    assert!(matches!(alone(0), Comparison::Inconclusive(_)));
+    assert_eq!(
+        evaluate_test_restore(&file(0, 0), 0, None, true),
+        Comparison::Matches
+    );
 }
 
 /// A client's write to one point.
@@ -239,10 +245,10 @@ proptest! {
 
 const OURS: ObservedFolder = ObservedFolder {
     is_folder: true,
-    place_is_folder: true,
+    parent_is_folder: true,
     same_device: true,
-    meets_storage: false,
-    marked: true,
+    overlaps_storage: false,
+    has_marker: true,
     empty: false,
 };
 
@@ -250,7 +256,7 @@ const OURS: ObservedFolder = ObservedFolder {
 fn only_our_own_folder_is_removed() {
     assert_eq!(may_remove(OURS), Ok(()));
     let made = ObservedFolder {
-        marked: false,
+        has_marker: false,
         empty: true,
         ..OURS
     };
@@ -258,10 +264,10 @@ fn only_our_own_folder_is_removed() {
     type Change = fn(&mut ObservedFolder);
     let cases: [(Change, NotScratch); 5] = [
         (|seen| seen.is_folder = false, NotScratch::Folder),
-        (|seen| seen.place_is_folder = false, NotScratch::Folder),
+        (|seen| seen.parent_is_folder = false, NotScratch::Folder),
         (|seen| seen.same_device = false, NotScratch::Mounted),
-        (|seen| seen.meets_storage = true, NotScratch::Storage),
-        (|seen| seen.marked = false, NotScratch::Unmarked),
+        (|seen| seen.overlaps_storage = true, NotScratch::Storage),
+        (|seen| seen.has_marker = false, NotScratch::Unmarked),
     ];
     for (change, why) in cases {
         let mut seen = OURS;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use planner::backup::catalog::{BackupState, KnownBackup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::restore::decision::{
-    DecidedRestore, DecisionEffect, RestoreDecision, accept, effect_of, has_chosen_or_restored,
-    instead, may_start_empty,
+    DecisionEffect, RestoreChoice, RestoreDecision, effect_of, has_chosen_or_restored,
+    may_start_empty, with_loss_accepted, without_chosen_backup,
 };
-use planner::backup::restore::everything::{
-    RestoreStep, begun, cleared, collection_failed, done, empty, failed, finished,
-    next_restore_step,
+use planner::backup::restore::disaster_recovery::{
+    RestoreStep, collection_failed, initial_progress, marked_finished, next_restore_step,
+    with_backup, with_backup_corrupt, with_collection_restored, without_collections,
 };
 use planner::records::{CollectionProgress, FORMAT, RestoreProgress};
 
@@ -18,58 +18,61 @@ use crate::sample::{SLOT, at, backup_id, generation, manifest, name, seen, stand
 const OLDER: &str = "20260228T090000Z";
 
 fn record() -> RestoreProgress {
-    begun(&empty(generation(2)), &manifest())
+    with_backup(&initial_progress(generation(2)), &manifest())
 }
 
-fn wish(what: DecidedRestore) -> RestoreDecision {
+fn wish(choice: RestoreChoice) -> RestoreDecision {
     RestoreDecision {
         format: FORMAT,
         generation: generation(2),
         by: "ops".to_owned(),
         at: at("2026-02-28T10:00:00Z"),
-        what,
-        lost: BTreeSet::new(),
+        choice,
+        lost_collections: BTreeSet::new(),
     }
 }
 
 #[test]
 fn another_backup_replaces_the_chosen_one_once() {
-    let use_older = wish(DecidedRestore::Use(backup_id(OLDER)));
-    for record in [empty(generation(2)), done(&record(), &name("notes"), "n")] {
+    let use_older = wish(RestoreChoice::UseBackup(backup_id(OLDER)));
+    for record in [
+        initial_progress(generation(2)),
+        with_collection_restored(&record(), &name("notes"), "n"),
+    ] {
         assert_eq!(
             effect_of(&record, &use_older),
-            DecisionEffect::Use(backup_id(OLDER))
+            DecisionEffect::UseBackup(backup_id(OLDER))
         );
         let mut older = manifest();
         older.backup = backup_id(OLDER);
-        let after = begun(&instead(&record), &older);
+        let after = with_backup(&without_chosen_backup(&record), &older);
         assert_eq!(effect_of(&after, &use_older), DecisionEffect::Nothing);
         assert_eq!(
             next_restore_step(&after),
-            RestoreStep::Collection(backup_id(OLDER), name("articles"))
+            RestoreStep::RestoreCollection(backup_id(OLDER), name("articles"))
         );
     }
     assert_eq!(
-        effect_of(&record(), &wish(DecidedRestore::Use(backup_id(SLOT)))),
+        effect_of(&record(), &wish(RestoreChoice::UseBackup(backup_id(SLOT)))),
         DecisionEffect::Nothing
     );
 }
 
 #[test]
 fn a_corrupt_backup_is_not_retried_for_the_same_decision() {
-    let (once, _) = failed(&record(), backup_id(SLOT));
-    let (twice, given_up) = failed(&once, backup_id(SLOT));
+    let (once, _) = with_backup_corrupt(&record(), backup_id(SLOT));
+    let (twice, given_up) = with_backup_corrupt(&once, backup_id(SLOT));
     assert!(given_up);
-    let refused = effect_of(&twice, &wish(DecidedRestore::Use(backup_id(SLOT))));
+    let refused = effect_of(&twice, &wish(RestoreChoice::UseBackup(backup_id(SLOT))));
     assert!(matches!(refused, DecisionEffect::Refused(_)));
 }
 
 #[test]
 fn a_loss_is_accepted_once_and_partial_collections_are_deleted() {
-    let half = done(&record(), &name("articles"), "a");
-    let accepts = wish(DecidedRestore::AcceptLoss);
+    let half = with_collection_restored(&record(), &name("articles"), "a");
+    let accepts = wish(RestoreChoice::AcceptLoss);
     assert_eq!(effect_of(&half, &accepts), DecisionEffect::Accept);
-    let after = accept(&half, "ops");
+    let after = with_loss_accepted(&half, "ops");
     assert_eq!(effect_of(&after, &accepts), DecisionEffect::Nothing);
     let stays = CollectionProgress::Done {
         uuid: "a".to_owned(),
@@ -77,27 +80,33 @@ fn a_loss_is_accepted_once_and_partial_collections_are_deleted() {
     assert_eq!(after.collections[&name("articles")], stays);
     assert_eq!(
         next_restore_step(&after),
-        RestoreStep::Clear(vec![name("notes")])
+        RestoreStep::DeleteLeftovers(vec![name("notes")])
     );
-    let after = cleared(&after, &[name("notes")]);
+    let after = without_collections(&after, &[name("notes")]);
     assert_eq!(
         next_restore_step(&after),
         RestoreStep::Finish(Some(backup_id(SLOT)))
     );
-    assert_eq!(finished(&after).accepted.as_deref(), Some("ops"));
+    assert_eq!(
+        marked_finished(&after).loss_accepted_by.as_deref(),
+        Some("ops")
+    );
 }
 
 #[test]
 fn a_loss_can_be_accepted_before_a_backup_is_chosen_and_after_one_is_abandoned() {
-    let nothing = accept(&empty(generation(2)), "ops");
+    let nothing = with_loss_accepted(&initial_progress(generation(2)), "ops");
     assert_eq!(next_restore_step(&nothing), RestoreStep::Finish(None));
-    let (once, _) = failed(&record(), backup_id(SLOT));
-    let (given_up, _) = failed(&once, backup_id(SLOT));
-    let after = accept(&given_up, "ops");
+    let (once, _) = with_backup_corrupt(&record(), backup_id(SLOT));
+    let (given_up, _) = with_backup_corrupt(&once, backup_id(SLOT));
+    let after = with_loss_accepted(&given_up, "ops");
     let both = vec![name("articles"), name("notes")];
-    assert_eq!(next_restore_step(&after), RestoreStep::Clear(both.clone()));
     assert_eq!(
-        next_restore_step(&cleared(&after, &both)),
+        next_restore_step(&after),
+        RestoreStep::DeleteLeftovers(both.clone())
+    );
+    assert_eq!(
+        next_restore_step(&without_collections(&after, &both)),
         RestoreStep::Finish(None)
     );
 }
@@ -105,14 +114,14 @@ fn a_loss_can_be_accepted_before_a_backup_is_chosen_and_after_one_is_abandoned()
 #[test]
 fn a_decision_for_another_or_a_finished_restore_has_no_effect() {
     for what in [
-        DecidedRestore::AcceptLoss,
-        DecidedRestore::Use(backup_id(OLDER)),
+        RestoreChoice::AcceptLoss,
+        RestoreChoice::UseBackup(backup_id(OLDER)),
     ] {
         let mut other = wish(what);
         other.generation = generation(1);
         assert_eq!(effect_of(&record(), &other), DecisionEffect::Nothing);
         assert_eq!(
-            effect_of(&finished(&record()), &wish(what)),
+            effect_of(&marked_finished(&record()), &wish(what)),
             DecisionEffect::Nothing
         );
     }
@@ -123,39 +132,39 @@ fn a_backup_is_restored_without_its_corrupt_collection_only_if_the_loss_was_repo
     let (backup, notes) = (backup_id(SLOT), name("notes"));
     let (once, _) = collection_failed(&record(), backup, &notes);
     let (record, given_up) = collection_failed(&once, backup, &notes);
-    assert!(given_up && record.given_up.is_empty());
-    let mut wish = wish(DecidedRestore::Use(backup));
+    assert!(given_up && record.abandoned.is_empty());
+    let mut wish = wish(RestoreChoice::UseBackup(backup));
     assert!(matches!(
         effect_of(&record, &wish),
         DecisionEffect::Refused(_)
     ));
-    wish.lost.insert(notes.clone());
-    assert_eq!(effect_of(&record, &wish), DecisionEffect::Use(backup));
+    wish.lost_collections.insert(notes.clone());
+    assert_eq!(effect_of(&record, &wish), DecisionEffect::UseBackup(backup));
     assert_eq!(
-        next_restore_step(&begun(&record, &manifest())),
-        RestoreStep::Clear(vec![notes])
+        next_restore_step(&with_backup(&record, &manifest())),
+        RestoreStep::DeleteLeftovers(vec![notes])
     );
 }
 
-fn in_state(id: &str, state: BackupState) -> KnownBackup {
-    KnownBackup {
+fn in_state(id: &str, state: BackupState) -> CatalogedBackup {
+    CatalogedBackup {
         state,
         ..seen(id, &[])
     }
 }
 
 #[track_caller]
-fn refusal(record: &RestoreProgress, backups: &[KnownBackup]) -> String {
+fn refusal(record: &RestoreProgress, backups: &[CatalogedBackup]) -> String {
     may_start_empty(record, backups).unwrap_err().to_string()
 }
 
 #[test]
 fn an_empty_start_is_refused_with_the_command_that_restores_the_newest_intact_backup() {
-    let waiting = empty(generation(2));
+    let waiting = initial_progress(generation(2));
     let command = format!("`entrypoint restore --backup {OLDER}`");
     for state in [
         BackupState::Foreign("invalid manifest".to_owned()),
-        BackupState::Unread("timeout".to_owned()),
+        BackupState::Unreadable("timeout".to_owned()),
     ] {
         let backups = [
             seen("20260228T084500Z", &["notes"]),
@@ -175,30 +184,32 @@ fn a_chosen_backup_that_cannot_be_restored_can_be_given_up() {
 
 #[test]
 fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
-    let allowed = |record: &RestoreProgress, backups: &[KnownBackup]| {
+    let allowed = |record: &RestoreProgress, backups: &[CatalogedBackup]| {
         may_start_empty(record, backups).is_ok()
     };
-    let waiting = empty(generation(2));
+    let waiting = initial_progress(generation(2));
     assert!(allowed(&waiting, &[]));
     let invalid = in_state(SLOT, BackupState::Foreign("invalid manifest".to_owned()));
     let mut corrupt = seen(OLDER, &["notes"]);
-    standing(&mut corrupt, "notes").failed = true;
+    standing(&mut corrupt, "notes").failed_verification = true;
     assert!(allowed(&waiting, &[corrupt, invalid]));
     let backups = [seen(OLDER, &["notes"])];
     assert!(!allowed(&waiting, &backups));
-    let (abandoned, _) = failed(&waiting, backup_id(OLDER));
+    let (abandoned, _) = with_backup_corrupt(&waiting, backup_id(OLDER));
     assert!(allowed(&abandoned, &backups));
     let mut found_corrupt = waiting;
-    found_corrupt.bad.insert((backup_id(OLDER), name("notes")));
+    found_corrupt
+        .corrupt_collections
+        .insert((backup_id(OLDER), name("notes")));
     assert!(allowed(&found_corrupt, &backups));
 }
 
 #[test]
 fn without_a_chosen_backup_only_a_finished_collection_allows_the_loss() {
-    assert!(!has_chosen_or_restored(&empty(generation(2))));
+    assert!(!has_chosen_or_restored(&initial_progress(generation(2))));
     assert!(has_chosen_or_restored(&record()));
     let backups = [seen(OLDER, &["notes"])];
-    assert!(may_start_empty(&instead(&record()), &backups).is_err());
-    let restored = instead(&done(&record(), &name("notes"), "n"));
+    assert!(may_start_empty(&without_chosen_backup(&record()), &backups).is_err());
+    let restored = without_chosen_backup(&with_collection_restored(&record(), &name("notes"), "n"));
     assert_eq!(may_start_empty(&restored, &backups), Ok(()));
 }

@@ -1,7 +1,9 @@
 //! Tests aliases and alarms when some collections must be restored from an older backup.
 
-use planner::backup::restore::everything::{chosen, done, empty};
-use planner::backup::restore::fallback::{aliases, lost_writes, shortfalls};
+use planner::backup::restore::disaster_recovery::{
+    initial_progress, with_backup_and_fallbacks, with_collection_restored,
+};
+use planner::backup::restore::fallback::{aliases, fallback_warnings, lost_writes};
 use planner::records::RestoreProgress;
 use planner::records::backup::{BackupManifest, BackupOrigin};
 
@@ -11,12 +13,16 @@ const OLDER: &str = "20260228T090000Z";
 
 /// The progress of a restore that took `articles` from the newest backup and `notes` from the previous one.
 fn record() -> RestoreProgress {
-    let begun = chosen(
-        &empty(generation(2)),
+    let begun = with_backup_and_fallbacks(
+        &initial_progress(generation(2)),
         &manifest(),
         [(name("notes"), backup_id(OLDER))].into(),
     );
-    done(&done(&begun, &name("articles"), "a"), &name("notes"), "n")
+    with_collection_restored(
+        &with_collection_restored(&begun, &name("articles"), "a"),
+        &name("notes"),
+        "n",
+    )
 }
 
 fn with_alias_on(id: &str, target: &str) -> BackupManifest {
@@ -56,9 +62,9 @@ fn every_collection_that_fell_back_or_is_left_out_is_named() {
     ];
     let mut record = record();
     record
-        .bad
+        .corrupt_collections
         .extend(["x", "y"].map(|bad| (backup_id(SLOT), name(bad))));
-    let found = shortfalls(&backups, &record, false);
+    let found = fallback_warnings(&backups, &record, false);
     assert_eq!(
         found[&backup_id(SLOT)],
         [
@@ -73,20 +79,20 @@ fn every_collection_that_fell_back_or_is_left_out_is_named() {
 fn a_skipped_complete_backup_is_reported_unless_an_operator_chose_the_backup() {
     let all = ["articles", "notes"];
     let record = RestoreProgress {
-        older: Default::default(),
+        fallback_backups: Default::default(),
         ..record()
     };
-    assert!(shortfalls(&[seen(OLDER, &all), seen(SLOT, &all)], &record, false).is_empty());
+    assert!(fallback_warnings(&[seen(OLDER, &all), seen(SLOT, &all)], &record, false).is_empty());
     let backups = [seen(SLOT, &all), seen("20260228T121500Z", &all)];
     assert_eq!(
-        shortfalls(&backups, &record, false)
+        fallback_warnings(&backups, &record, false)
             .values()
             .flatten()
             .filter(|why| why.ends_with("3 h older"))
             .count(),
         2
     );
-    assert!(shortfalls(&backups, &record, true).is_empty());
+    assert!(fallback_warnings(&backups, &record, true).is_empty());
 }
 
 #[test]
@@ -97,7 +103,7 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
     let own = chosen.source.generation.clone();
     let missing = Some(format!("writes since {earliest} are missing"));
     assert_eq!(lost_writes(&chosen, Some(&own)), missing);
-    chosen.origin = BackupOrigin::Stop;
+    chosen.origin = BackupOrigin::Final;
     assert_eq!(lost_writes(&chosen, Some(&own)), None);
     assert_eq!(
         lost_writes(&chosen, Some(&generation(own.number + 1))),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use planner::backup::catalog::{BackupState, KnownBackup};
-use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::backup::prune::reasons::DeleteReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::observed::Observed;
@@ -15,8 +15,8 @@ use crate::sample::{SLOT, at, backup_id, manifest, planned};
 fn folder() -> BackupFolder {
     BackupFolder {
         id: backup_id(SLOT),
-        plan: RecordRead::Good(planned()),
-        manifest: RecordRead::Good(manifest()),
+        plan: RecordRead::Valid(planned()),
+        manifest: RecordRead::Valid(manifest()),
         tombstone: RecordRead::Absent,
         pinned: false,
         verifications: Observed::Known(Vec::new()),
@@ -37,25 +37,25 @@ fn tombstone() -> Tombstone {
     }
 }
 
-fn of(change: impl FnOnce(&mut BackupFolder)) -> KnownBackup {
+fn of(change: impl FnOnce(&mut BackupFolder)) -> CatalogedBackup {
     let mut folder = folder();
     change(&mut folder);
-    known_backup(&folder, &"store".into(), "1.19.0")
+    catalog_entry(&folder, &"store".into(), "1.19.0")
 }
 
 fn refused<R>() -> RecordRead<R> {
-    RecordRead::Refused(RecordRefusal {
+    RecordRead::Invalid(RecordRefusal {
         folder: SLOT.to_owned(),
         path: "manifest.json".to_owned(),
-        fault: RecordFault::Newer(2),
+        fault: RecordFault::NewerFormat(2),
     })
 }
 
 fn unread<R>() -> RecordRead<R> {
-    RecordRead::Unread("no answer".to_owned())
+    RecordRead::Unreadable("no answer".to_owned())
 }
 
-fn decision(seen: KnownBackup) -> RetentionDecision {
+fn decision(seen: CatalogedBackup) -> RetentionDecision {
     decide_retention(&RetentionSettings::default(), &[seen], false)[&backup_id(SLOT)].clone()
 }
 
@@ -89,11 +89,11 @@ fn empty_folder_is_bare() {
         assert!(decision(seen.clone()).keeps());
         seen.state
     };
-    assert_eq!(without(Observed::Known(true)), BackupState::Bare);
+    assert_eq!(without(Observed::Known(true)), BackupState::EmptyDirectory);
     let foreign = without(Observed::Known(false));
     assert!(matches!(foreign, BackupState::Foreign(_)), "{foreign:?}");
     let unknown = without(Observed::Unknown("no answer".to_owned()));
-    assert_eq!(unknown, BackupState::Unread("no answer".to_owned()));
+    assert_eq!(unknown, BackupState::Unreadable("no answer".to_owned()));
     // A directory with a record never counts as empty (`Bare`), whatever the listing shows.
     for state in [
         of(|folder| folder.empty = Observed::Known(true)).state,
@@ -103,7 +103,7 @@ fn empty_folder_is_bare() {
         })
         .state,
     ] {
-        assert_ne!(state, BackupState::Bare);
+        assert_ne!(state, BackupState::EmptyDirectory);
     }
 }
 
@@ -120,17 +120,17 @@ fn invalid_or_unreadable_backup_is_neither_used_nor_deleted() {
         &|folder| {
             let mut other: BackupManifest = manifest();
             other.source.cluster = "another".into();
-            folder.manifest = RecordRead::Good(other);
+            folder.manifest = RecordRead::Valid(other);
         },
         &|folder| {
             let mut other = planned();
             other.source.cluster = "another".into();
-            folder.plan = RecordRead::Good(other);
+            folder.plan = RecordRead::Valid(other);
         },
         &|folder| {
             let mut other = tombstone();
             other.cluster = "another".into();
-            folder.tombstone = RecordRead::Good(other);
+            folder.tombstone = RecordRead::Valid(other);
         },
     ];
     for (at, change) in foreign.into_iter().enumerate() {
@@ -150,7 +150,7 @@ fn invalid_or_unreadable_backup_is_neither_used_nor_deleted() {
     ];
     for change in unread {
         let seen = of(change);
-        assert_eq!(seen.state, BackupState::Unread("no answer".to_owned()));
+        assert_eq!(seen.state, BackupState::Unreadable("no answer".to_owned()));
         assert!(decision(seen).keeps());
     }
 }
@@ -158,7 +158,7 @@ fn invalid_or_unreadable_backup_is_neither_used_nor_deleted() {
 #[test]
 fn interrupted_deletion_can_be_finished_from_any_step() {
     let mut interrupted = folder();
-    interrupted.tombstone = RecordRead::Good(tombstone());
+    interrupted.tombstone = RecordRead::Valid(tombstone());
     let steps: [&dyn Fn(&mut BackupFolder); 3] = [
         &|_| {},
         &|folder| folder.manifest = RecordRead::Absent,
@@ -166,7 +166,7 @@ fn interrupted_deletion_can_be_finished_from_any_step() {
     ];
     for step in steps {
         step(&mut interrupted);
-        let seen = known_backup(&interrupted, &"store".into(), "1.19.0");
+        let seen = catalog_entry(&interrupted, &"store".into(), "1.19.0");
         assert!(seen.tombstoned && seen.contents().is_none());
         assert_eq!(
             decision(seen),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use planner::backup::restore::job::{
-    JobMustKeep, JobStep, cancelled, failed, in_state, lost, may_delete, may_replace, moved,
-    next_job_step,
+    JobDeletionRefusal, JobStep, cancelled, in_state, lost_collections, may_delete, may_replace,
+    next_job_step, with_backup_corrupt, with_collection_state,
 };
 use planner::ids::Token;
 use planner::names::ShardId;
@@ -18,7 +18,7 @@ use crate::sample::{SLOT, at, backup_id, cluster, collection, name};
 fn all() -> [JobCollectionState; 3] {
     [
         JobCollectionState::Waiting,
-        JobCollectionState::Making,
+        JobCollectionState::Restoring,
         made(),
     ]
 }
@@ -32,19 +32,19 @@ fn made() -> JobCollectionState {
 fn states() -> [RestoreJobState; 5] {
     [
         RestoreJobState::Running,
-        RestoreJobState::Naming,
+        RestoreJobState::AssigningAliases,
         RestoreJobState::Undoing("because".to_owned()),
         RestoreJobState::Finished,
         RestoreJobState::Failed("because".to_owned()),
     ]
 }
 
-fn piece(from: &str, then: NameChange) -> JobCollection {
+fn piece(from: &str, name_change: NameChange) -> JobCollection {
     JobCollection {
-        present: None,
+        existing_collection: None,
         from: name(from),
-        at: JobCollectionState::Waiting,
-        then,
+        state: JobCollectionState::Waiting,
+        name_change,
     }
 }
 
@@ -63,18 +63,18 @@ fn job() -> RestoreJob {
         at: at("2026-02-28T10:00:00Z"),
         backup: backup_id(SLOT),
         source: None,
-        pieces: BTreeMap::from([
+        collections: BTreeMap::from([
             (name("articles-2"), piece("articles", replace())),
-            (name("notes-2"), piece("notes", NameChange::Switch)),
+            (name("notes-2"), piece("notes", NameChange::SwitchAlias)),
         ]),
-        tries: 0,
+        attempts: 0,
         state: RestoreJobState::Running,
     }
 }
 
 fn all_made() -> RestoreJob {
-    let job = moved(&job(), &name("articles-2"), made());
-    moved(&job, &name("notes-2"), made())
+    let job = with_collection_state(&job(), &name("articles-2"), made());
+    with_collection_state(&job, &name("notes-2"), made())
 }
 
 fn ours() -> Option<Token> {
@@ -90,14 +90,14 @@ fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
         steps.push(format!("{step:?}"));
         now = match step {
             JobStep::Begin(names) => names.iter().fold(now, |job, name| {
-                moved(&job, name, JobCollectionState::Making)
+                with_collection_state(&job, name, JobCollectionState::Restoring)
             }),
-            JobStep::Make(names) => names
+            JobStep::RestoreCollections(names) => names
                 .iter()
-                .fold(now, |job, name| moved(&job, name, made())),
-            JobStep::Check => in_state(&now, RestoreJobState::Naming),
-            JobStep::Name => in_state(&now, RestoreJobState::Finished),
-            JobStep::Over => break,
+                .fold(now, |job, name| with_collection_state(&job, name, made())),
+            JobStep::Check => in_state(&now, RestoreJobState::AssigningAliases),
+            JobStep::AssignAliases => in_state(&now, RestoreJobState::Finished),
+            JobStep::Ended => break,
             JobStep::Undo(..) => panic!("{now:?}"),
         };
     }
@@ -112,13 +112,16 @@ fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
             "Over"
         ]
     );
-    assert!(now.is_over());
+    assert!(now.has_ended());
 }
 
 #[test]
 fn partial_collections_are_finished_before_new_ones_are_started() {
-    let job = moved(&job(), &name("notes-2"), JobCollectionState::Making);
-    assert_eq!(next_job_step(&job), JobStep::Make(vec![name("notes-2")]));
+    let job = with_collection_state(&job(), &name("notes-2"), JobCollectionState::Restoring);
+    assert_eq!(
+        next_job_step(&job),
+        JobStep::RestoreCollections(vec![name("notes-2")])
+    );
 }
 
 #[test]
@@ -126,12 +129,15 @@ fn only_marked_unfinished_collections_are_deleted() {
     let other = Some(Token("another job's".to_owned()));
     for state in states() {
         for at in all() {
-            let now = in_state(&moved(&job(), &name("notes-2"), at.clone()), state.clone());
+            let now = in_state(
+                &with_collection_state(&job(), &name("notes-2"), at.clone()),
+                state.clone(),
+            );
             for mark in [None, ours(), other.clone()] {
                 let may = may_delete(&now, &name("notes-2"), mark.as_ref());
                 let begun = at != JobCollectionState::Waiting;
                 let wanted = match (&state, &at) {
-                    (RestoreJobState::Running, JobCollectionState::Making) => mark == ours(),
+                    (RestoreJobState::Running, JobCollectionState::Restoring) => mark == ours(),
                     (RestoreJobState::Undoing(_), _) => begun && mark == ours(),
                     _ => false,
                 };
@@ -144,18 +150,18 @@ fn only_marked_unfinished_collections_are_deleted() {
         }
     }
     let refused = may_delete(&job(), &name("other"), ours().as_ref());
-    assert_eq!(refused, Err(JobMustKeep::NotOurs));
-    let making = moved(&job(), &name("notes-2"), JobCollectionState::Making);
+    assert_eq!(refused, Err(JobDeletionRefusal::NotOurs));
+    let making = with_collection_state(&job(), &name("notes-2"), JobCollectionState::Restoring);
     assert_eq!(
         may_delete(&making, &name("notes-2"), None),
-        Err(JobMustKeep::NoMark)
+        Err(JobDeletionRefusal::NoJobToken)
     );
 }
 
 #[test]
 fn only_the_requested_collection_is_replaced_and_only_at_the_end() {
     let (new, old) = (name("articles-2"), name("articles"));
-    let ready = in_state(&all_made(), RestoreJobState::Naming);
+    let ready = in_state(&all_made(), RestoreJobState::AssigningAliases);
     assert_eq!(may_replace(&ready, &new, &old, "old", None), Ok(()));
     // A collection can be replaced even if it is still tagged with the token of an older restore job.
     let before = Some(Token("an older job's".to_owned()));
@@ -164,52 +170,64 @@ fn only_the_requested_collection_is_replaced_and_only_at_the_end() {
         Ok(())
     );
     for (uuid, mark, of, what, why) in [
-        ("new", None, &new, &old, JobMustKeep::Another),
-        ("", None, &new, &old, JobMustKeep::Another),
-        ("old", ours(), &new, &old, JobMustKeep::Restored),
-        ("old", None, &new, &new, JobMustKeep::Restored),
-        ("old", None, &new, &name("notes"), JobMustKeep::NotAsked),
+        ("new", None, &new, &old, JobDeletionRefusal::UuidChanged),
+        ("", None, &new, &old, JobDeletionRefusal::UuidChanged),
+        ("old", ours(), &new, &old, JobDeletionRefusal::Restored),
+        ("old", None, &new, &new, JobDeletionRefusal::Restored),
+        (
+            "old",
+            None,
+            &new,
+            &name("notes"),
+            JobDeletionRefusal::NotRequested,
+        ),
         (
             "old",
             None,
             &name("notes-2"),
             &name("notes"),
-            JobMustKeep::NotAsked,
+            JobDeletionRefusal::NotRequested,
         ),
-        ("old", None, &name("other"), &old, JobMustKeep::NotOurs),
+        (
+            "old",
+            None,
+            &name("other"),
+            &old,
+            JobDeletionRefusal::NotOurs,
+        ),
     ] {
         let may = may_replace(&ready, of, what, uuid, mark.as_ref());
         assert_eq!(may, Err(why), "{of} {what} {uuid} {mark:?}");
     }
     for state in states()
         .into_iter()
-        .filter(|state| *state != RestoreJobState::Naming)
+        .filter(|state| *state != RestoreJobState::AssigningAliases)
     {
         let early = in_state(&all_made(), state.clone());
         assert_eq!(
             may_replace(&early, &new, &old, "old", None),
-            Err(JobMustKeep::Early),
+            Err(JobDeletionRefusal::NotAllRestored),
             "{state:?}"
         );
     }
-    for at in [JobCollectionState::Waiting, JobCollectionState::Making] {
+    for at in [JobCollectionState::Waiting, JobCollectionState::Restoring] {
         let half = in_state(
-            &moved(&all_made(), &name("notes-2"), at),
-            RestoreJobState::Naming,
+            &with_collection_state(&all_made(), &name("notes-2"), at),
+            RestoreJobState::AssigningAliases,
         );
         assert_eq!(
             may_replace(&half, &new, &old, "old", None),
-            Err(JobMustKeep::Early)
+            Err(JobDeletionRefusal::NotAllRestored)
         );
     }
 }
 
 #[test]
 fn the_second_corruption_rolls_the_job_back() {
-    let begun = moved(&job(), &name("articles-2"), JobCollectionState::Making);
-    let once = failed(&begun, "a file is short");
-    assert_eq!((once.tries, &once.state), (1, &RestoreJobState::Running));
-    let twice = failed(&once, "a file is short");
+    let begun = with_collection_state(&job(), &name("articles-2"), JobCollectionState::Restoring);
+    let once = with_backup_corrupt(&begun, "a file is short");
+    assert_eq!((once.attempts, &once.state), (1, &RestoreJobState::Running));
+    let twice = with_backup_corrupt(&once, "a file is short");
     let JobStep::Undo(names, why) = next_job_step(&twice) else {
         panic!("{twice:?}");
     };
@@ -218,19 +236,23 @@ fn the_second_corruption_rolls_the_job_back() {
         (vec![name("articles-2")], "a file is short")
     );
     // There is no rollback once aliases are being assigned.
-    let naming = in_state(&all_made(), RestoreJobState::Naming);
-    let after = failed(&failed(&naming, "late"), "late");
-    assert_eq!(next_job_step(&after), JobStep::Name);
+    let naming = in_state(&all_made(), RestoreJobState::AssigningAliases);
+    let after = with_backup_corrupt(&with_backup_corrupt(&naming, "late"), "late");
+    assert_eq!(next_job_step(&after), JobStep::AssignAliases);
 }
 
 #[test]
 fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
-    let begun = moved(&job(), &name("articles-2"), JobCollectionState::Making);
+    let begun = with_collection_state(&job(), &name("articles-2"), JobCollectionState::Restoring);
     let off = cancelled(&begun, "ops").unwrap();
     assert!(matches!(next_job_step(&off), JobStep::Undo(names, why)
         if names == [name("articles-2")] && why.contains("ops")));
-    let naming = cancelled(&in_state(&all_made(), RestoreJobState::Naming), "ops").unwrap();
-    assert_eq!(next_job_step(&naming), JobStep::Over);
+    let naming = cancelled(
+        &in_state(&all_made(), RestoreJobState::AssigningAliases),
+        "ops",
+    )
+    .unwrap();
+    assert_eq!(next_job_step(&naming), JobStep::Ended);
     assert!(may_delete(&naming, &name("notes-2"), ours().as_ref()).is_err());
     for over in [
         RestoreJobState::Finished,
@@ -243,27 +265,30 @@ fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
 #[test]
 fn collections_lost_before_aliases_are_assigned_are_detected() {
     let mut job = all_made();
-    let piece = job.pieces.remove(&name("notes-2")).unwrap();
-    job.pieces.clear();
+    let piece = job.collections.remove(&name("notes-2")).unwrap();
+    job.collections.clear();
     // Treat the sample cluster's `notes` as the restored collection.
-    job.pieces.insert(name("notes"), piece.clone());
+    job.collections.insert(name("notes"), piece.clone());
     let mut there = BTreeMap::from([(name("notes"), "new".to_owned())]);
-    assert_eq!(lost(&cluster(), &there, &job), Ok(Vec::new()));
-    job.pieces.insert(name("gone"), piece);
-    assert_eq!(lost(&cluster(), &there, &job), Ok(vec![name("gone")]));
+    assert_eq!(lost_collections(&cluster(), &there, &job), Ok(Vec::new()));
+    job.collections.insert(name("gone"), piece);
+    assert_eq!(
+        lost_collections(&cluster(), &there, &job),
+        Ok(vec![name("gone")])
+    );
     let gone_and_another = Ok(vec![name("gone"), name("notes")]);
     there.insert(name("notes"), "somebody made it anew".to_owned());
-    assert_eq!(lost(&cluster(), &there, &job), gone_and_another);
+    assert_eq!(lost_collections(&cluster(), &there, &job), gone_and_another);
     there.insert(name("notes"), "new".to_owned());
     let mut view = cluster();
     let shard = collection(&mut view, "notes").shards.get_mut(&ShardId(0));
     shard.unwrap().replicas.clear();
     assert_eq!(
-        lost(&view, &there, &job),
+        lost_collections(&view, &there, &job),
         Ok(vec![name("gone"), name("notes")])
     );
     view.collections = planner::observed::Observed::Unknown("no answer".to_owned());
-    assert!(lost(&view, &there, &job).is_err());
+    assert!(lost_collections(&view, &there, &job).is_err());
 }
 
 #[test]
@@ -273,7 +298,7 @@ fn unfinished_collections_are_excluded_from_backups() {
     let unfinished = |state: RestoreJobState| in_state(&all_made(), state).unfinished().count();
     assert_eq!(unfinished(RestoreJobState::Running), 2);
     assert_eq!(unfinished(RestoreJobState::Undoing("why".to_owned())), 2);
-    assert_eq!(unfinished(RestoreJobState::Naming), 0);
+    assert_eq!(unfinished(RestoreJobState::AssigningAliases), 0);
     assert_eq!(unfinished(RestoreJobState::Finished), 0);
     // A collection that a failed job could not delete is backed up like any other.
     assert_eq!(unfinished(RestoreJobState::Failed("why".to_owned())), 0);
@@ -282,8 +307,8 @@ fn unfinished_collections_are_excluded_from_backups() {
 #[test]
 fn the_record_round_trips_and_rejects_unknown_content() {
     let job = in_state(
-        &moved(&job(), &name("notes-2"), JobCollectionState::Making),
-        RestoreJobState::Naming,
+        &with_collection_state(&job(), &name("notes-2"), JobCollectionState::Restoring),
+        RestoreJobState::AssigningAliases,
     );
     let value = serde_json::to_value(&job).unwrap();
     let complete = json!({
@@ -312,12 +337,12 @@ fn the_record_round_trips_and_rejects_unknown_content() {
 #[test]
 fn the_collection_behind_an_alias_is_replaced_and_the_ended_job_is_readable_by_earlier_releases() {
     let (new, target) = (name("articles-2"), name("articles-1"));
-    let mut ready = in_state(&all_made(), RestoreJobState::Naming);
-    ready.pieces.get_mut(&new).unwrap().present = Some(target.clone());
+    let mut ready = in_state(&all_made(), RestoreJobState::AssigningAliases);
+    ready.collections.get_mut(&new).unwrap().existing_collection = Some(target.clone());
     assert_eq!(may_replace(&ready, &new, &target, "old", None), Ok(()));
     assert_eq!(
         may_replace(&ready, &new, &name("articles"), "old", None),
-        Err(JobMustKeep::NotAsked)
+        Err(JobDeletionRefusal::NotRequested)
     );
     let ended = serde_json::to_string(&in_state(&ready, RestoreJobState::Finished)).unwrap();
     assert!(!ended.contains("present"), "{ended}");

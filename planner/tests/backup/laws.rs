@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, KnownBackup};
+use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
 use planner::backup::prune::reasons::KeepReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::backup::schedule::Interval;
@@ -66,7 +66,7 @@ fn draft() -> impl Strategy<Value = Draft> {
 
 /// Builds backups with increasing dates. For each collection, `ends` gives the index of the first backup that records
 /// it as deleted.
-fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
+fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
     let mut time = Utc::from_unix(1_800_000_000).unwrap();
     let mut deleted = BTreeMap::new();
     let mut backups = Vec::new();
@@ -74,7 +74,8 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
         time = time.plus(Duration::from_secs(draft.gap));
         let id = BackupId::at(time);
         let mut collections = BTreeMap::new();
-        for ((of, (complete, failed, verified)), end) in NAMES.iter().zip(draft.standings).zip(ends)
+        for ((of, (complete, failed_verification, verified)), end) in
+            NAMES.iter().zip(draft.standings).zip(ends)
         {
             if end.is_some_and(|end| at >= end) {
                 deleted.entry(name(of)).or_insert(id);
@@ -82,24 +83,24 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
             }
             let standing = BackedUpCollection {
                 complete,
-                failed,
+                failed_verification,
                 test_restore_failed: false,
                 verified: verified.filter(|_| complete),
-                restored: false,
+                passed_test_restore: false,
             };
             collections.insert(name(of), standing);
         }
-        let made = |origin, all| {
-            BackupState::Made(BackupContents {
+        let made = |origin, covers_all_collections| {
+            BackupState::Finished(BackupContents {
                 origin,
-                all,
+                covers_all_collections,
                 generation: generation(1),
-                newer: None,
+                newer_qdrant_version: None,
                 collections: collections.clone(),
-                deleted: deleted.clone(),
-                repository: false,
+                deleted_collections: deleted.clone(),
+                is_in_repository: false,
                 bytes: 0,
-                seconds: 0,
+                duration_seconds: 0,
             })
         };
         let state = match draft.kind {
@@ -110,13 +111,13 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
                 age: Duration::ZERO,
             },
             2 => BackupState::Foreign("of another cluster".to_owned()),
-            3 => BackupState::Unread("late".to_owned()),
-            4 => made(BackupOrigin::Hand, true),
-            5 => made(BackupOrigin::Hand, false),
-            6 => made(BackupOrigin::Stop, true),
-            _ => made(BackupOrigin::Clock, true),
+            3 => BackupState::Unreadable("late".to_owned()),
+            4 => made(BackupOrigin::Manual, true),
+            5 => made(BackupOrigin::Manual, false),
+            6 => made(BackupOrigin::Final, true),
+            _ => made(BackupOrigin::Scheduled, true),
         };
-        backups.push(KnownBackup {
+        backups.push(CatalogedBackup {
             id,
             state,
             pinned: draft.pinned,
@@ -127,7 +128,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
     backups
 }
 
-fn stores() -> impl Strategy<Value = Vec<KnownBackup>> {
+fn stores() -> impl Strategy<Value = Vec<CatalogedBackup>> {
     let end = || prop_oneof![2 => Just(None), 1 => (1_usize..90).prop_map(Some)];
     let drafts = prop::collection::vec(draft(), 0..90);
     (drafts, [end(), end(), end()]).prop_map(|(drafts, ends)| store(&drafts, ends))
@@ -145,15 +146,23 @@ fn settings() -> impl Strategy<Value = RetentionSettings> {
         1_usize..6,
     )
         .prop_map(
-            |(interval, hours_of_all, hourly, daily, monthly, floor, per_round)| {
+            |(
+                interval,
+                hours_of_all,
+                hourly,
+                daily,
+                monthly,
+                min_kept_while_failing,
+                max_deletions_per_pass,
+            )| {
                 RetentionSettings {
                     interval: Interval::new(Duration::from_secs(interval)).unwrap(),
-                    all_for: Duration::from_secs(3600 * hours_of_all),
+                    keep_all_for: Duration::from_secs(3600 * hours_of_all),
                     hourly,
                     daily,
                     monthly,
-                    floor,
-                    per_round,
+                    min_kept_while_failing,
+                    max_deletions_per_pass,
                     ..RetentionSettings::default()
                 }
             },
@@ -162,7 +171,7 @@ fn settings() -> impl Strategy<Value = RetentionSettings> {
 
 fn kept(
     settings: &RetentionSettings,
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     failing: bool,
 ) -> BTreeSet<BackupId> {
     let decisions = decide_retention(settings, backups, failing);
@@ -174,9 +183,13 @@ fn kept(
 }
 
 /// The backups that remain after one retention pass.
-fn round(settings: &RetentionSettings, backups: &[KnownBackup], failing: bool) -> Vec<KnownBackup> {
+fn round(
+    settings: &RetentionSettings,
+    backups: &[CatalogedBackup],
+    failing: bool,
+) -> Vec<CatalogedBackup> {
     let decisions = decide_retention(settings, backups, failing);
-    let remains = |backup: &&KnownBackup| {
+    let remains = |backup: &&CatalogedBackup| {
         !matches!(
             decisions[&backup.id],
             RetentionDecision::Delete { now: true, .. }
@@ -185,27 +198,29 @@ fn round(settings: &RetentionSettings, backups: &[KnownBackup], failing: bool) -
     backups.iter().filter(remains).cloned().collect()
 }
 
-fn of<'a>(backup: &'a KnownBackup, name_: &str) -> Option<&'a BackedUpCollection> {
+fn of<'a>(backup: &'a CatalogedBackup, name_: &str) -> Option<&'a BackedUpCollection> {
     let contents = backup
         .contents()
-        .filter(|entry| entry.origin != BackupOrigin::Hand)?;
+        .filter(|entry| entry.origin != BackupOrigin::Manual)?;
     contents
         .collections
         .get(&name(name_))
-        .filter(|entry| entry.is_good())
+        .filter(|entry| entry.is_restorable())
 }
 
 /// Whether the collection still exists: the newest backup of all collections does not record it as deleted.
-fn lives(backups: &[KnownBackup], name_: &str) -> bool {
-    let newest = backups
-        .iter()
-        .filter(|backup| backup.contents().is_some_and(|entry| entry.all));
+fn lives(backups: &[CatalogedBackup], name_: &str) -> bool {
+    let newest = backups.iter().filter(|backup| {
+        backup
+            .contents()
+            .is_some_and(|entry| entry.covers_all_collections)
+    });
     let newest = newest.max_by_key(|backup| backup.id);
     newest.is_none_or(|backup| {
         !backup
             .contents()
             .unwrap()
-            .deleted
+            .deleted_collections
             .contains_key(&name(name_))
     })
 }
@@ -221,10 +236,10 @@ proptest! {
         for _ in 0..200 {
             prop_assert_eq!(&kept(&settings, &left, failing), &wanted);
             // Backups that are already marked for deletion do not count toward the deletion limit per pass.
-            let begun = |backups: &[KnownBackup]| backups.iter().filter(|backup| !backup.tombstoned).count();
+            let begun = |backups: &[CatalogedBackup]| backups.iter().filter(|backup| !backup.tombstoned).count();
             let (before, unmarked) = (left.len(), begun(&left));
             left = round(&settings, &left, failing);
-            prop_assert!(unmarked - begun(&left) <= settings.per_round);
+            prop_assert!(unmarked - begun(&left) <= settings.max_deletions_per_pass);
             if left.len() == before {
                 break;
             }
@@ -269,14 +284,14 @@ proptest! {
         let wanted = kept(&settings, &backups, failing);
         for backup in &backups {
             let held = backup.pinned || backup.restoring
-                || matches!(backup.state, BackupState::Foreign(_) | BackupState::Unread(_));
-            let manual = backup.contents().is_some_and(|entry| entry.origin == BackupOrigin::Hand);
+                || matches!(backup.state, BackupState::Foreign(_) | BackupState::Unreadable(_));
+            let manual = backup.contents().is_some_and(|entry| entry.origin == BackupOrigin::Manual);
             prop_assert!(!(held || manual) || wanted.contains(&backup.id));
         }
         for level in VerificationLevel::ALL {
             let verified = backups.iter().filter(|backup| {
-                let contents = backup.contents().filter(|entry| entry.origin != BackupOrigin::Hand);
-                contents.is_some_and(|entry| entry.verified() >= Some(level))
+                let contents = backup.contents().filter(|entry| entry.origin != BackupOrigin::Manual);
+                contents.is_some_and(|entry| entry.verified_level() >= Some(level))
             });
             if let Some(newest) = verified.map(|backup| backup.id).max() {
                 prop_assert!(wanted.contains(&newest), "the newest verified: {level}");
@@ -289,7 +304,7 @@ proptest! {
                 prop_assert!(good.first().is_none_or(|backup| wanted.contains(&backup.id)), "the last");
             }
             if failing {
-                let floor = good.iter().take(settings.floor);
+                let floor = good.iter().take(settings.min_kept_while_failing);
                 prop_assert!(floor.into_iter().all(|backup| wanted.contains(&backup.id)), "the floor");
             }
         }
@@ -308,7 +323,7 @@ proptest! {
         let after = kept(&settings, &future, false);
         // Count only backups that a retention tier keeps: the newest complete and verified ones are expected to change.
         let tiers = |decision: &RetentionDecision| match decision {
-            RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::Tier(..))),
+            RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::RetentionTier(..))),
             RetentionDecision::Delete { .. } => false,
         };
         let lost = before.iter().filter(|(id, decision)| tiers(decision) && !after.contains(id)).count();
@@ -323,8 +338,8 @@ proptest! {
         let mut moved = backups.clone();
         for backup in &mut moved {
             backup.id = BackupId::at(backup.id.time().plus(cycle));
-            if let BackupState::Made(contents) = &mut backup.state {
-                for ended in contents.deleted.values_mut() {
+            if let BackupState::Finished(contents) = &mut backup.state {
+                for ended in contents.deleted_collections.values_mut() {
                     *ended = BackupId::at(ended.time().plus(cycle));
                 }
             }

@@ -1,6 +1,8 @@
 //! Tests how a manifest is created from a plan and its parts.
 
-use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, create_manifest, outstanding};
+use planner::backup::create::manifest::{
+    ClusterAtEnd, NoManifest, create_manifest, shards_without_result,
+};
 use planner::backup::create::plan::CollectionDescriptions;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -38,7 +40,7 @@ impl Scene {
     fn assemble(&self) -> Result<BackupManifest, NoManifest> {
         let end = ClusterAtEnd {
             view: &self.view,
-            described: &self.described,
+            descriptions: &self.described,
             source: &source(),
             now: at("2026-02-28T09:15:20Z"),
         };
@@ -62,7 +64,7 @@ impl Scene {
 
     fn taken(&mut self) -> &mut StoredFile {
         match &mut self.parts[0].outcome {
-            PartOutcome::Taken(taken) => taken,
+            PartOutcome::Stored(taken) => taken,
             PartOutcome::Failed(why) => panic!("{why}"),
         }
     }
@@ -100,9 +102,9 @@ fn all_parts_make_every_collection_complete() {
 #[test]
 fn undelivered_shard_is_missing() {
     let mut scene = Scene::new();
-    assert!(outstanding(&scene.plan, &scene.parts).is_empty());
+    assert!(shards_without_result(&scene.plan, &scene.parts).is_empty());
     scene.parts.remove(0);
-    let open = outstanding(&scene.plan, &scene.parts);
+    let open = shards_without_result(&scene.plan, &scene.parts);
     assert_eq!(open.len(), 1);
     assert_eq!(open[0].2.peer, PEER);
     assert_eq!(
@@ -164,7 +166,7 @@ fn replica_must_be_active_throughout() {
 
     // The source task may stop once it has uploaded its shard.
     let mut scene = Scene::new();
-    scene.view.peers.get_mut(&PEER).unwrap().details.ending = true;
+    scene.view.peers.get_mut(&PEER).unwrap().details.is_stopping = true;
     assert!(scene.assemble().unwrap().collections[0].complete);
 }
 
@@ -175,7 +177,7 @@ fn parts_that_do_not_match_the_plan_are_rejected() {
         change(&mut scene.parts[0]);
         let lack = scene.lack();
         assert!(
-            matches!(lack[0].why, MissingReason::Stray { .. }),
+            matches!(lack[0].why, MissingReason::ResultContradictsPlan { .. }),
             "{lack:?}"
         );
     };
@@ -219,7 +221,7 @@ fn a_collection_that_changed_is_not_complete() {
     assert_eq!(scene.lack(), of_all(MissingReason::Resharding));
     let mut scene = Scene::new();
     scene.described.remove(&name("articles"));
-    assert!(matches!(scene.lack()[0].why, MissingReason::Unread(_)));
+    assert!(matches!(scene.lack()[0].why, MissingReason::Unreadable(_)));
 }
 
 #[test]
@@ -231,12 +233,18 @@ fn collection_deleted_during_the_backup_is_recorded_as_deleted() {
     all.remove(&name("articles"));
     let manifest = scene.assemble().unwrap();
     assert_eq!(manifest.collections.len(), 1);
-    assert_eq!(manifest.deleted[&name("articles")], backup_id(SLOT));
+    assert_eq!(
+        manifest.deleted_collections[&name("articles")],
+        backup_id(SLOT)
+    );
 
     scene.view.collections = Observed::Known(std::collections::BTreeMap::new());
     assert_eq!(scene.assemble(), Err(NoManifest::Empty));
     scene.view.collections = Observed::Unknown("late".to_owned());
-    assert_eq!(scene.assemble(), Err(NoManifest::Unread("late".to_owned())));
+    assert_eq!(
+        scene.assemble(),
+        Err(NoManifest::Unreadable("late".to_owned()))
+    );
 }
 
 #[test]
@@ -244,7 +252,7 @@ fn backup_without_a_complete_collection_gets_no_manifest() {
     let mut scene = Scene::new();
     scene.parts.clear();
     let refused = scene.assemble().expect_err("nothing");
-    assert!(matches!(&refused, NoManifest::NothingWhole(all) if all.len() == 2));
+    assert!(matches!(&refused, NoManifest::NothingComplete(all) if all.len() == 2));
     let text = refused.to_string();
     assert!(
         text.contains("articles: shard 0: peer 2 did not deliver the snapshot"),
@@ -272,7 +280,7 @@ fn switched_to(alias: &str, target: &str) -> BackupManifest {
 fn an_alias_that_is_switched_during_a_backup_follows_to_its_new_collection() {
     let manifest = switched_to("main", "notes");
     assert_eq!(manifest.named("main").unwrap().name, name("notes"));
-    assert!(manifest.deleted.contains_key(&name("articles")));
+    assert!(manifest.deleted_collections.contains_key(&name("articles")));
 }
 
 #[test]
@@ -280,7 +288,7 @@ fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
     let manifest = switched_to("main", "created-after-the-plan");
     let kept = manifest.named("main").unwrap();
     assert_eq!((&kept.name, kept.complete), (&name("articles"), false));
-    assert!(manifest.deleted.is_empty());
+    assert!(manifest.deleted_collections.is_empty());
 }
 
 #[test]

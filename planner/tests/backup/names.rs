@@ -79,19 +79,19 @@ fn every_path_of_a_backup_is_read_back() {
         (BackupEntry::Tombstone, "tombstone.json"),
         (BackupEntry::Pin, "pin.json"),
         (
-            BackupEntry::Payload(index, shard, peer),
+            BackupEntry::ShardFile(index, shard, peer),
             "c007/s3-81723.shard",
         ),
         (
-            BackupEntry::Part(index, shard, peer),
+            BackupEntry::UploadResult(index, shard, peer),
             "parts/c007-s3-81723.json",
         ),
         (
-            BackupEntry::Proof(VerificationLevel::L2, at("2026-02-28T09:15:00Z")),
+            BackupEntry::Verification(VerificationLevel::L2, at("2026-02-28T09:15:00Z")),
             "proofs/l2-20260228T091500Z.json",
         ),
         (
-            BackupEntry::Payload(CollectionIndex(1000), shard, peer),
+            BackupEntry::ShardFile(CollectionIndex(1000), shard, peer),
             "c1000/s3-81723.shard",
         ),
     ];

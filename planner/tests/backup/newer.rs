@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::catalog::{BackupContents, KnownBackup};
+use planner::backup::catalog::{BackupContents, CatalogedBackup};
 use planner::backup::restore::choose::{
-    ChosenBackup, SkipReason, WantedCollections, choose_backup_to_restore, may_open,
+    ChosenBackup, DesiredCollections, SkipReason, choose_backup_to_restore, may_open,
 };
 use planner::backup::verify::before_restore::test_due;
 use planner::backup::verify::plan::{VerifiableBackup, Verification, choose_verifier};
@@ -35,7 +35,7 @@ fn test(running: &str, index: u32, shard: u32, wrong: Option<&str>) -> Verificat
         checked: vec![CheckedFile {
             index: CollectionIndex(index),
             shard: ShardId(shard),
-            wrong: wrong.map(str::to_owned),
+            corruption: wrong.map(str::to_owned),
         }],
     }
 }
@@ -61,7 +61,7 @@ fn backup_of_a_newer_qdrant_is_usable_once_every_file_passed_a_test_restore() {
     for running in ["1.19.0", "1.19.1", "1.20.0"] {
         assert_eq!(opens(&of(&[], running)), Ok(()), "{running}");
     }
-    let untested = |names| Err(SkipReason::Newer("1.19.0".to_owned(), names));
+    let untested = |names| Err(SkipReason::NewerQdrant("1.19.0".to_owned(), names));
     let both = || names(&["articles", "notes"]);
     assert_eq!(opens(&of(&[], OLDER)), untested(both()));
     assert_eq!(opens(&of(&all_tests(OLDER), OLDER)), Ok(()));
@@ -110,14 +110,14 @@ fn oldest_version_is_known_only_if_every_task_reports_its_own() {
     assert!(oldest([]).is_err());
 }
 
-fn chosen(backups: &[KnownBackup]) -> ChosenBackup {
-    choose_backup_to_restore(backups, &WantedCollections::All, &BTreeSet::new())
+fn chosen(backups: &[CatalogedBackup]) -> ChosenBackup {
+    choose_backup_to_restore(backups, &DesiredCollections::All, &BTreeSet::new())
 }
 
 /// An older backup from the running Qdrant version, and a later one from a newer version.
-fn two() -> [KnownBackup; 2] {
+fn two() -> [CatalogedBackup; 2] {
     let mut newer = seen(SLOT, &["a"]);
-    contents(&mut newer).newer = Some("1.19.0".to_owned());
+    contents(&mut newer).newer_qdrant_version = Some("1.19.0".to_owned());
     [seen(BEFORE, &["a"]), newer]
 }
 
@@ -142,10 +142,10 @@ fn untested_newer_backup_is_skipped_but_not_ruled_out() {
 #[test]
 fn test_restore_result_decides_which_backup_is_used() {
     let mut backups = two();
-    standing(&mut backups[1], "a").restored = true;
+    standing(&mut backups[1], "a").passed_test_restore = true;
     assert_eq!(chosen(&backups).backup, Some(backup_id(SLOT)));
     let mut backups = two();
-    standing(&mut backups[1], "a").failed = true;
+    standing(&mut backups[1], "a").failed_verification = true;
     let choice = chosen(&backups);
     assert_eq!(choice.backup, Some(backup_id(BEFORE)));
     assert!(choice.skipped.iter().all(|(_, why)| why.is_settled()));
@@ -194,7 +194,7 @@ fn test_restore_is_assigned_to_a_task_with_the_required_version() {
         for (peer, runs) in [(2, two), (3, three)] {
             let details = &mut view.peers.get_mut(&PeerId(peer)).unwrap().details;
             details.qdrant = runs.map(str::to_owned);
-            details.verification.room = u64::MAX;
+            details.verification.test_restore_capacity = u64::MAX;
         }
         view
     };

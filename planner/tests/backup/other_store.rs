@@ -36,8 +36,8 @@ fn job() -> RestoreJob {
         at: at("2026-02-28T10:00:00Z"),
         backup: backup_id(SLOT),
         source: Some(source()),
-        pieces: BTreeMap::new(),
-        tries: 0,
+        collections: BTreeMap::new(),
+        attempts: 0,
         state: RestoreJobState::Running,
     }
 }
@@ -63,7 +63,7 @@ fn request(collection: Option<&str>) -> RestoreRequest {
 fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
     let named = Some(json!({"url": URL, "cluster": source().cluster}));
-    let naming = in_state(&job(), RestoreJobState::Naming);
+    let naming = in_state(&job(), RestoreJobState::AssigningAliases);
     let undoing = cancelled(&job(), "operator").unwrap();
     for unfinished in [&job(), &naming, &undoing] {
         assert_eq!(from(unfinished), named);
@@ -82,11 +82,8 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
 
 #[test]
 fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
-    assert_eq!(request(Some("books")).makes_sense(), Ok(()));
-    assert!(matches!(
-        request(None).makes_sense(),
-        Err(Refusal::Invalid(_))
-    ));
+    assert_eq!(request(Some("books")).validate(), Ok(()));
+    assert!(matches!(request(None).validate(), Err(Refusal::Invalid(_))));
     assert_eq!(ensure_supported(None), Ok(()));
     let outdated = ensure_supported(Some(&"7977f9".into())).unwrap_err();
     assert!(outdated.why().contains("task 7977f9"), "{outdated:?}");
@@ -100,11 +97,11 @@ fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
 
 #[test]
 fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
-    use RecordRead::{Absent, Good, Unread};
+    use RecordRead::{Absent, Unreadable, Valid};
     let (manifest, backup) = (sample::manifest(), backup_id(SLOT));
-    let good = || Good(manifest.clone());
+    let good = || Valid(manifest.clone());
     let decide = |manifest, tombstone| restorable_manifest(&source(), backup, manifest, tombstone);
-    let tombstone = Good(Tombstone {
+    let tombstone = Valid(Tombstone {
         format: FORMAT,
         backup,
         cluster: source().cluster,
@@ -118,14 +115,14 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
     }
     let timeout = || "timeout".to_owned();
     for unread in [
-        decide(Unread(timeout()), Absent),
-        decide(good(), Unread(timeout())),
+        decide(Unreadable(timeout()), Absent),
+        decide(good(), Unreadable(timeout())),
     ] {
-        assert_eq!(unread, Err(Refusal::Unread(timeout())));
+        assert_eq!(unread, Err(Refusal::Unreadable(timeout())));
     }
     let mut foreign = manifest.clone();
     foreign.source.cluster = "a third cluster".into();
-    let foreign = decide(Good(foreign), Absent);
+    let foreign = decide(Valid(foreign), Absent);
     assert!(matches!(foreign, Err(Refusal::Conflict(_))), "{foreign:?}");
 }
 
@@ -139,7 +136,7 @@ fn files_are_served_only_for_the_running_job_and_its_backup() {
     assert_eq!(store_to_serve(&job, token, other_backup), None);
     for not_reading in [
         own_job(),
-        in_state(&job, RestoreJobState::Naming),
+        in_state(&job, RestoreJobState::AssigningAliases),
         cancelled(&job, "operator").unwrap(),
         in_state(&job, RestoreJobState::Finished),
     ] {
@@ -177,6 +174,9 @@ fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
     };
     let pieces = job_collections(&replace, &manifest, &existing).unwrap();
     let piece = pieces.values().next().unwrap();
-    assert_eq!((&piece.from, piece.subject()), (&name("v2"), &name("v1")));
-    assert!(matches!(piece.then, NameChange::Replace { .. }));
+    assert_eq!(
+        (&piece.from, piece.existing_name()),
+        (&name("v2"), &name("v1"))
+    );
+    assert!(matches!(piece.name_change, NameChange::Replace { .. }));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::create::plan::{BackupOrder, NoPlan, add_sizes, plan_backup, sources_of};
+use planner::backup::create::plan::{BackupPlanInput, NoPlan, add_sizes, plan_backup, sources_of};
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
@@ -10,9 +10,9 @@ use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, ShardKey, Sharding};
 use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{ReplicaState, Shard, Transfer};
-use planner::repair::liveness::{DeathWitness, Liveness};
+use planner::repair::liveness::{DeathEvidence, Liveness};
 use planner::repair::missing_writes::MissingData;
-use planner::shutdown::final_backup::may_be_had;
+use planner::shutdown::final_backup::could_retry_include;
 use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
 use std::time::Duration;
 
@@ -67,13 +67,13 @@ fn final_backup_does_not_wait_for_a_shard_without_an_active_replica() {
         shard: Some(ShardId(0)),
         why: MissingReason::NoSource,
     };
-    assert!(may_be_had(&view, &name("articles"), &missing));
+    assert!(could_retry_include(&view, &name("articles"), &missing));
     let shards = &mut collection(&mut view, "articles").shards;
     for copy in shards.get_mut(&ShardId(0)).unwrap().replicas.values_mut() {
         copy.state = ReplicaState::parse("Dead");
     }
-    assert!(!may_be_had(&view, &name("articles"), &missing));
-    assert!(may_be_had(&view, &name("unread"), &missing));
+    assert!(!could_retry_include(&view, &name("articles"), &missing));
+    assert!(could_retry_include(&view, &name("unread"), &missing));
 }
 
 #[test]
@@ -117,11 +117,11 @@ fn only_active_replicas_on_reachable_running_tasks_are_sources() {
         },
         &|view| {
             view.peers.get_mut(&PeerId(2)).unwrap().liveness = Liveness::Dead {
-                witnesses: BTreeSet::from([DeathWitness::HeartbeatStopped]),
+                witnesses: BTreeSet::from([DeathEvidence::HeartbeatStopped]),
                 lasted: Duration::from_secs(30),
             };
         },
-        &|view| view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true,
+        &|view| view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true,
         &|view| view.peers.get_mut(&PeerId(2)).unwrap().task = None,
         &|view| drop(view.peers.remove(&PeerId(2))),
     ];
@@ -140,22 +140,22 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
         shard: ShardId(0),
     };
     let mut failed = order();
-    failed.failed_before = BTreeSet::from([(of.clone(), PeerId(2))]);
+    failed.failed_replicas = BTreeSet::from([(of.clone(), PeerId(2))]);
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
     // In a shutdown, the source is the last node to stop serving clients, because it has all acknowledged writes.
     let mut shut = order();
     let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
-    shut.shut = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
+    shut.closed_for = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
     let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
-    shut.failed_before = BTreeSet::from([(of.clone(), PeerId(3))]);
+    shut.failed_replicas = BTreeSet::from([(of.clone(), PeerId(3))]);
     let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 2);
 
     let mut view = cluster();
-    view.peers.get_mut(&PeerId(2)).unwrap().leaving = true;
+    view.peers.get_mut(&PeerId(2)).unwrap().draining = true;
     let plan_ = plan_backup(&order(), &view, &described()).unwrap();
     assert!(!sources(&plan_).values().any(|peer| *peer == 2));
 
@@ -164,9 +164,9 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
         shard: ShardId(0),
         from: PeerId(2),
         to: PeerId(4),
-        sync: true,
-        files: false,
-        stalled: Duration::ZERO,
+        keeps_source: true,
+        is_snapshot: false,
+        stalled_for: Duration::ZERO,
     });
     let plan_ = plan_backup(&order(), &view, &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
@@ -179,7 +179,7 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
         .unwrap()
         .replicas
         .retain(|peer, _| *peer == PeerId(2));
-    view.peers.get_mut(&PeerId(2)).unwrap().leaving = true;
+    view.peers.get_mut(&PeerId(2)).unwrap().draining = true;
     let plan_ = plan_backup(&failed, &view, &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 2);
 }
@@ -191,19 +191,19 @@ fn previous_source_is_kept_while_it_is_copied_but_not_while_it_is_moved() {
         shard: ShardId(0),
     };
     let mut order = order();
-    order.previous = BTreeMap::from([(of, (PeerId(2), 100))]);
-    for (sync, source) in [(true, 2), (false, 3)] {
+    order.previous_sources = BTreeMap::from([(of, (PeerId(2), 100))]);
+    for (keeps_source, source) in [(true, 2), (false, 3)] {
         let mut view = cluster();
         collection(&mut view, "articles").transfers.push(Transfer {
             shard: ShardId(0),
             from: PeerId(2),
             to: PeerId(4),
-            sync,
-            files: false,
-            stalled: Duration::ZERO,
+            keeps_source,
+            is_snapshot: false,
+            stalled_for: Duration::ZERO,
         });
         let plan = plan_backup(&order, &view, &described()).unwrap();
-        assert_eq!(sources(&plan)["articles/0"], source, "sync: {sync}");
+        assert_eq!(sources(&plan)["articles/0"], source, "sync: {keeps_source}");
     }
 }
 
@@ -249,11 +249,11 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
         lack(&|_, described| drop(
             described.insert(name("articles"), Observed::Unknown("late".to_owned()))
         )),
-        MissingReason::Unread("late".to_owned())
+        MissingReason::Unreadable("late".to_owned())
     );
     assert!(matches!(
         lack(&|_, described| drop(described.remove(&name("articles")))),
-        MissingReason::Unread(_)
+        MissingReason::Unreadable(_)
     ));
     assert_eq!(
         lack(&|view, _| {
@@ -262,11 +262,11 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
             };
             all.insert(name("articles"), unread("no answer"));
         }),
-        MissingReason::Unread("no answer".to_owned())
+        MissingReason::Unreadable("no answer".to_owned())
     );
     assert_eq!(
         lack(&|view, _| drop(collection(view, "articles").shards.remove(&ShardId(0)))),
-        MissingReason::Shards
+        MissingReason::UnexpectedShards
     );
 }
 
@@ -275,18 +275,18 @@ fn shard_keys_are_kept() {
     let (view, mut described) = (cluster(), described());
     let mut custom = description(2, &[]);
     custom.sharding = Sharding::Custom;
-    custom.keys = BTreeMap::from([
-        (ShardId(0), ShardKey::Word("1".to_owned())),
+    custom.shard_keys = BTreeMap::from([
+        (ShardId(0), ShardKey::Text("1".to_owned())),
         (ShardId(1), ShardKey::Number(1)),
     ]);
     described.insert(name("articles"), Observed::Known(custom.clone()));
     let plan = plan_backup(&order(), &view, &described).unwrap();
     assert_eq!(plan.collections[0].description, Some(custom.clone()));
-    let json = serde_json::to_string(&custom.keys).unwrap();
+    let json = serde_json::to_string(&custom.shard_keys).unwrap();
     assert_eq!(json, r#"{"0":"1","1":1}"#);
     assert_eq!(
         serde_json::from_str::<BTreeMap<ShardId, ShardKey>>(&json).unwrap(),
-        custom.keys
+        custom.shard_keys
     );
 }
 
@@ -303,21 +303,21 @@ fn no_plan_is_made_if_nothing_can_be_backed_up() {
     );
     assert_eq!(
         refused(&|view| view.collections = Observed::Unknown("late".to_owned())),
-        NoPlan::Unread("late".to_owned())
+        NoPlan::Unreadable("late".to_owned())
     );
     let all_stopping = refused(&|view| {
         view.peers
             .values_mut()
-            .for_each(|peer| peer.details.ending = true)
+            .for_each(|peer| peer.details.is_stopping = true)
     });
-    assert!(matches!(all_stopping, NoPlan::NothingWhole(all) if all.len() == 2));
+    assert!(matches!(all_stopping, NoPlan::NothingComplete(all) if all.len() == 2));
 }
 
 #[test]
 fn manual_backup_of_one_collection() {
     let mut manual = order();
     manual.backup = backup_id("20260228T091733Z");
-    manual.origin = BackupOrigin::Hand;
+    manual.origin = BackupOrigin::Manual;
     manual.scope = BackupScope::One(name("notes"));
     let plan_ = plan_backup(&manual, &cluster(), &described()).unwrap();
     assert_eq!(plan_.collections.len(), 1);
@@ -327,14 +327,14 @@ fn manual_backup_of_one_collection() {
     assert_eq!(refused, Err(NoPlan::NoSuchCollection(name("gone"))));
 }
 
-fn as_last_time() -> BackupOrder {
-    let previous = crate::sample::manifest()
+fn as_last_time() -> BackupPlanInput {
+    let previous_sources = crate::sample::manifest()
         .collections
         .iter()
         .flat_map(sources_of)
         .collect();
-    BackupOrder {
-        previous,
+    BackupPlanInput {
+        previous_sources,
         ..order()
     }
 }
@@ -376,8 +376,8 @@ fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence(
         let shut = closed_for(&(1..=3).map(|peer| (PeerId(peer), node(peer))).collect());
         sources(
             &plan_backup(
-                &BackupOrder {
-                    shut,
+                &BackupPlanInput {
+                    closed_for: shut,
                     ..as_last_time()
                 },
                 &cluster(),
@@ -394,13 +394,13 @@ fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence(
 fn sources_leave_an_overloaded_task_one_at_a_time_and_then_stay() {
     let mut order = as_last_time();
     order
-        .previous
+        .previous_sources
         .values_mut()
         .for_each(|(peer, _)| *peer = PeerId(1));
     let mut on_the_first = Vec::new();
     for _ in 0..4 {
         let sources = sources(&plan_backup(&order, &cluster(), &described()).unwrap());
-        for (of, (peer, _)) in &mut order.previous {
+        for (of, (peer, _)) in &mut order.previous_sources {
             *peer = PeerId(sources[&format!("{}/{}", of.collection, of.shard)]);
         }
         on_the_first.push(sources.values().filter(|peer| **peer == 1).count());
@@ -426,12 +426,12 @@ fn uploads(shards: &[(u64, u64)], backups: usize) -> Vec<[u64; 3]> {
     for (shard, (peer, bytes)) in ids() {
         let collection = name("articles");
         let of = ShardRef { collection, shard };
-        order.previous.insert(of, (PeerId(*peer), *bytes));
+        order.previous_sources.insert(of, (PeerId(*peer), *bytes));
     }
     let backup = |_| {
         let sources = sources(&plan_backup(&order, &view, &described).unwrap());
         let mut uploads = [0; 3];
-        for (of, (peer, bytes)) in &mut order.previous {
+        for (of, (peer, bytes)) in &mut order.previous_sources {
             *peer = PeerId(sources[&format!("articles/{}", of.shard)]);
             uploads[usize::try_from(peer.0).unwrap() - 1] += *bytes;
         }

@@ -60,7 +60,7 @@ fn good_records_are_read_back_as_they_were_written() {
         checked: vec![CheckedFile {
             index: CollectionIndex(0),
             shard: ShardId(1),
-            wrong: Some("its hash is another one".to_owned()),
+            corruption: Some("its hash is another one".to_owned()),
         }],
     });
     same(&Tombstone {
@@ -94,7 +94,7 @@ fn truncated_manifest_is_reported_as_truncated() {
 fn newer_format_is_reported_whatever_the_other_fields_are() {
     let bytes = serde_json::to_vec(&json!({"format": 3, "novelty": [1, 2]})).unwrap();
     let refused = read_manifest(&bytes).expect_err("newer");
-    assert_eq!(refused.fault, RecordFault::Newer(3));
+    assert_eq!(refused.fault, RecordFault::NewerFormat(3));
     assert_eq!(
         refused.to_string(),
         "sets/20260228T091500Z/manifest.json: the backup record has format 3, but this version reads only up to \
@@ -102,14 +102,14 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
     );
     assert_eq!(
         rewritten(|all| all["format"] = json!(u64::MAX)),
-        RecordFault::Newer(u64::MAX)
+        RecordFault::NewerFormat(u64::MAX)
     );
     for none in [json!("1"), json!(null), json!(-1), json!(1.5)] {
         assert_eq!(rewritten(|all| all["format"] = none), RecordFault::NoFormat);
     }
     assert!(matches!(
         rewritten(|all| all["format"] = json!(0)),
-        RecordFault::Shape(_)
+        RecordFault::InvalidField(_)
     ));
     for foreign in ["null", "[]", "{}", "7", "\"a\""] {
         let refused = read_manifest(foreign.as_bytes()).expect_err("foreign");
@@ -147,7 +147,7 @@ fn unknown_or_malformed_fields_are_refused() {
     ];
     for (at, change) in changes.into_iter().enumerate() {
         assert!(
-            matches!(rewritten(change), RecordFault::Shape(_)),
+            matches!(rewritten(change), RecordFault::InvalidField(_)),
             "change {at}"
         );
     }
@@ -156,7 +156,7 @@ fn unknown_or_malformed_fields_are_refused() {
     let twice = text.replacen("\"origin\":", "\"origin\":\"hand\",\"origin\":", 1);
     assert!(matches!(
         read_manifest(twice.as_bytes()).expect_err("twice").fault,
-        RecordFault::Shape(_)
+        RecordFault::InvalidField(_)
     ));
 }
 
@@ -175,16 +175,16 @@ fn record_must_be_stored_at_its_own_path() {
     let place = read::<BackupManifest>(SLOT, "plan.json", &bytes).expect_err("place");
     assert_eq!(
         place.fault,
-        RecordFault::OtherPlace("manifest.json".to_owned())
+        RecordFault::WrongLocation("manifest.json".to_owned())
     );
     for path in ["../manifest.json", "c000/s0-1.shard", "notes.txt"] {
         let refused = read::<BackupManifest>(SLOT, path, &bytes).expect_err("path");
-        assert_eq!(refused.fault, RecordFault::Place, "{path}");
+        assert_eq!(refused.fault, RecordFault::NotARecordPath, "{path}");
     }
     let part = parts(&planned()).remove(0);
     let bytes = serde_json::to_vec(&part).unwrap();
     let refused = read::<PartRecord>(SLOT, "parts/c000-s9-9.json", &bytes).expect_err("part");
-    assert!(matches!(refused.fault, RecordFault::OtherPlace(_)));
+    assert!(matches!(refused.fault, RecordFault::WrongLocation(_)));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn file_paths_must_match_the_layout() {
         let files = &mut all.collections[0].files;
         files.push(files[0].clone());
     });
-    assert!(matches!(twice, RecordFault::Twice(_)));
+    assert!(matches!(twice, RecordFault::DuplicateFile(_)));
     let empty = changed(|all| all.collections[0].files[0].bytes = 0);
     assert!(matches!(empty, RecordFault::NoBytes(_)));
     let shown = RecordRefusal {
@@ -219,7 +219,7 @@ fn file_paths_must_match_the_layout() {
         path: "manifest.json".to_owned(),
         fault: RecordFault::Path {
             found: "a\nb\u{1b}[2J".to_owned(),
-            wanted: "c000/s0-2.shard".to_owned(),
+            desired: "c000/s0-2.shard".to_owned(),
         },
     };
     assert!(
@@ -244,7 +244,7 @@ fn every_shard_is_accounted_for() {
     let short = changed(|all| drop(all.collections[0].files.remove(1)));
     assert!(matches!(
         short,
-        RecordFault::Collection(_, CollectionFault::CompleteWithout(_))
+        RecordFault::Collection(_, CollectionFault::CompleteWithoutShard(_))
     ));
     let more = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
@@ -252,7 +252,7 @@ fn every_shard_is_accounted_for() {
     });
     assert_eq!(
         more,
-        of_articles(CollectionFault::CompleteWithout(ShardId(2)))
+        of_articles(CollectionFault::CompleteWithoutShard(ShardId(2)))
     );
     let fewer = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
@@ -277,7 +277,7 @@ fn every_shard_is_accounted_for() {
     });
     assert!(matches!(
         both,
-        RecordFault::Collection(_, CollectionFault::ThereAndMissing(_))
+        RecordFault::Collection(_, CollectionFault::PresentAndMissing(_))
     ));
     let neither = changed(|all| {
         let entry = &mut all.collections[0];
@@ -300,13 +300,13 @@ fn shard_counts_and_keys_must_be_consistent() {
             let description = all.collections[0].description.as_mut().unwrap();
             description.shards = shards;
         });
-        assert_eq!(fault, of_articles(CollectionFault::Keys));
+        assert_eq!(fault, of_articles(CollectionFault::ShardKeysMismatch));
     }
     let custom = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
         description.sharding = Sharding::Custom;
     });
-    assert_eq!(custom, of_articles(CollectionFault::Keys));
+    assert_eq!(custom, of_articles(CollectionFault::ShardKeysMismatch));
 }
 
 #[test]
@@ -323,7 +323,8 @@ fn collections_must_be_unique() {
     });
     assert_eq!(alias, RecordFault::SameAlias("main".to_owned()));
     let ended = changed(|all| {
-        all.deleted.insert(name("notes"), backup_id(SLOT));
+        all.deleted_collections
+            .insert(name("notes"), backup_id(SLOT));
     });
     assert_eq!(ended, RecordFault::Deleted(name("notes")));
     assert_eq!(changed(|all| all.collections.clear()), RecordFault::Empty);
@@ -356,7 +357,7 @@ fn plans_and_parts_are_checked_as_well() {
     assert_eq!(fault(&|plan| plan.collections.clear()), RecordFault::Empty);
 
     let mut part = parts(&planned()).remove(0);
-    if let PartOutcome::Taken(taken) = &mut part.outcome {
+    if let PartOutcome::Stored(taken) = &mut part.outcome {
         taken.bytes = 0;
     }
     let path = part.place();

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
-use planner::backup::create::plan::{BackupOrder, plan_backup};
+use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
+use planner::backup::create::plan::{BackupPlanInput, plan_backup};
 use planner::backup::prune::repository::{RepositoryStep, is_backup_near, next_repository_step};
 use planner::backup::schedule::Interval;
 use planner::ids::PeerId;
@@ -21,10 +21,10 @@ const EARLIER: &str = "20260228T090000Z";
 fn planned(old: &[u64]) -> BackupPlan {
     let mut view = cluster();
     for (peer, entry) in &mut view.peers {
-        entry.details.repository = !old.contains(&peer.0);
+        entry.details.supports_repository = !old.contains(&peer.0);
     }
-    let order = BackupOrder {
-        repository: true,
+    let order = BackupPlanInput {
+        uses_repository: true,
         ..order()
     };
     plan_backup(&order, &view, &described()).unwrap()
@@ -34,7 +34,7 @@ fn taken(plan: &BackupPlan) -> Vec<PartRecord> {
     let mut parts = parts(plan);
     for part in &mut parts {
         part.format = 2;
-        if let PartOutcome::Taken(taken) = &mut part.outcome {
+        if let PartOutcome::Stored(taken) = &mut part.outcome {
             (taken.sha256, taken.tree) = (None, Some(Sha256([9; 32])));
         }
     }
@@ -63,7 +63,7 @@ fn repository_manifest_round_trips() {
         read::<BackupManifest>(SLOT, "manifest.json", &bytes),
         Ok(manifest.clone())
     );
-    assert!(BackupContents::of(&manifest, &[], "1.19.0").repository);
+    assert!(BackupContents::of(&manifest, &[], "1.19.0").is_in_repository);
     // A file whose storage does not match the manifest's format could never be found, so the manifest is rejected.
     let mut odd = manifest.clone();
     odd.collections[0].files[0].tree = None;
@@ -86,25 +86,28 @@ fn part_in_another_format_is_rejected() {
     mixed[0] = parts(&plan).remove(0);
     let manifest = made(&plan, &mixed);
     let lacks = &manifest.collections[0].missing[0].why;
-    assert!(matches!(lacks, MissingReason::Stray { .. }), "{lacks:?}");
+    assert!(
+        matches!(lacks, MissingReason::ResultContradictsPlan { .. }),
+        "{lacks:?}"
+    );
 }
 
 /// The next repository maintenance step, given restic snapshots of the backups in `kept`. Any missing backup directory
 /// has been missing for two days.
-fn after(backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
+fn after(backups: &[CatalogedBackup], kept: &[&str]) -> RepositoryStep {
     after_hours(48, backups, kept)
 }
 
-fn after_hours(hours: u64, backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
+fn after_hours(hours: u64, backups: &[CatalogedBackup], kept: &[&str]) -> RepositoryStep {
     let snapshots: BTreeSet<_> = kept.iter().map(|id| backup_id(id)).collect();
     let time = Duration::from_secs(hours * 3600);
     let missing_for = snapshots.iter().map(|id| (*id, time)).collect();
     next_repository_step(backups, &snapshots, &missing_for)
 }
 
-fn in_repository(id: &str) -> KnownBackup {
+fn in_repository(id: &str) -> CatalogedBackup {
     let mut seen = seen(id, &["a"]);
-    contents(&mut seen).repository = true;
+    contents(&mut seen).is_in_repository = true;
     seen
 }
 
@@ -134,7 +137,7 @@ fn nothing_is_pruned_while_a_backup_is_unreadable_or_unfinished() {
         odd.state = state;
         [in_repository(EARLIER), odd]
     };
-    let unread = state(BackupState::Unread("the store hangs".to_owned()));
+    let unread = state(BackupState::Unreadable("the store hangs".to_owned()));
     let unfinished = state(BackupState::Unfinished {
         age: Duration::ZERO,
     });

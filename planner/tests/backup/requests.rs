@@ -20,7 +20,7 @@ use crate::sample::{SLOT, at, backup_id, cluster, described, manifest, name, ord
 
 fn request() -> BackupRequest {
     BackupRequest {
-        asked: asked("word"),
+        requester: asked("word"),
         scope: BackupScope::All,
         at: at("2026-02-28T09:20:07Z"),
     }
@@ -39,10 +39,10 @@ fn quiet(now: &str) -> RequestInput {
         now: at(now),
         interval: Interval::default(),
         backups: known(Some(SLOT), &[]),
-        under_way: None,
-        clock: Some(schedule::DueBackup::NotYet {
+        running_backup: None,
+        schedule: Some(schedule::DueBackup::NotYet {
             until: at("2026-02-28T09:30:00Z"),
-            why: NotDueReason::Taken,
+            why: NotDueReason::AlreadyStarted,
         }),
         hold: None,
     }
@@ -52,7 +52,7 @@ fn known(latest: Option<&str>, asked: &[(&str, &str)]) -> Observed<StoredBackups
     let asked = asked.iter();
     Observed::Known(StoredBackups {
         latest: latest.map(backup_id),
-        asked: asked
+        by_request_token: asked
             .map(|(token, id)| ((*token).into(), backup_id(id)))
             .collect(),
     })
@@ -91,14 +91,14 @@ fn backup_id_is_later_than_all_others_and_never_a_scheduled_time() {
     assert_eq!(decision(asked, "20260228T093000Z"), due("20260228T093001Z"));
     assert_eq!(decision(scheduled_time, SLOT), due("20260228T093001Z"));
     let far = backup_id("20260228T094000Z");
-    let early = waits(RequestWaits::Early(backup_id("20260228T094001Z")));
+    let early = waits(RequestWaits::IdInFuture(backup_id("20260228T094001Z")));
     assert_eq!(decision(asked, &far.to_string()), early);
 }
 
 #[test]
 fn a_request_that_has_its_backup_never_gets_another() {
     let mut input = quiet("2026-02-28T09:20:09Z");
-    let taken = RequestDecision::Taken(backup_id("20260228T092007Z"));
+    let taken = RequestDecision::AlreadyStarted(backup_id("20260228T092007Z"));
     input.backups = known(
         Some("20260228T092007Z"),
         &[("other", SLOT), ("word", "20260228T092007Z")],
@@ -108,7 +108,7 @@ fn a_request_that_has_its_backup_never_gets_another() {
     input.now = at("2026-02-28T11:20:09Z");
     assert_eq!(decide_request(&request(), &input), taken);
     input.backups = Observed::Unknown("the volume".to_owned());
-    input.under_way = Some((backup_id("20260228T092007Z"), Some("word".into())));
+    input.running_backup = Some((backup_id("20260228T092007Z"), Some("word".into())));
     assert_eq!(decide_request(&request(), &input), taken);
 }
 
@@ -122,18 +122,21 @@ fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
     };
     let other = backup_id("20260228T092001Z");
     for token in [None, Some("other".into())] {
-        let decision = decide_with(&|input| input.under_way = Some((other, token.clone())));
-        assert_eq!(decision, waits(RequestWaits::UnderWay(other)));
+        let decision = decide_with(&|input| input.running_backup = Some((other, token.clone())));
+        assert_eq!(decision, waits(RequestWaits::BackupRunning(other)));
     }
     for hold in [HoldReason::Off, HoldReason::Empty] {
         let decision = decide_with(&|input| input.hold = Some(hold));
         assert_eq!(decision, waits(RequestWaits::Hold(hold)));
     }
     let decision = decide_with(&|input| input.backups = Observed::Unknown("hangs".to_owned()));
-    assert_eq!(decision, waits(RequestWaits::Unread("hangs".to_owned())));
+    assert_eq!(
+        decision,
+        waits(RequestWaits::Unreadable("hangs".to_owned()))
+    );
     for clock in [None, Some(schedule::DueBackup::Due(backup_id(SLOT)))] {
-        let decision = decide_with(&|input| input.clock = clock.clone());
-        assert_eq!(decision, waits(RequestWaits::Clock));
+        let decision = decide_with(&|input| input.schedule = clock.clone());
+        assert_eq!(decision, waits(RequestWaits::ScheduledBackupFirst));
     }
 }
 
@@ -152,7 +155,7 @@ fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     );
     // An expired request is dropped even if other conditions would make it wait.
     let mut busy = quiet("2026-02-28T10:20:08Z");
-    busy.under_way = Some((backup_id(SLOT), None));
+    busy.running_backup = Some((backup_id(SLOT), None));
     busy.backups = Observed::Unknown("hangs".to_owned());
     busy.hold = Some(HoldReason::Off);
     assert_eq!(
@@ -161,12 +164,12 @@ fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     );
     let name = backup_id("20260228T092007Z");
     let decision = decide_request(&request(), &quiet("2026-02-28T09:20:06Z"));
-    assert_eq!(decision, waits(RequestWaits::Early(name)));
+    assert_eq!(decision, waits(RequestWaits::IdInFuture(name)));
     let decision = decide_request(&request(), &quiet("2026-02-28T08:20:06Z"));
     let by = Duration::from_secs(3601);
     assert_eq!(
         decision,
-        RequestDecision::Dropped(RequestDropped::Ahead { by })
+        RequestDecision::Dropped(RequestDropped::DatedInFuture { by })
     );
 }
 
@@ -182,7 +185,7 @@ fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
     let input = |now: &str| schedule::ScheduleInput {
         now: at(now),
         // `taken` lists only scheduled backups, so the manual backup does not appear in it.
-        taken: Observed::Known(ScheduledBackups {
+        existing_backups: Observed::Known(ScheduledBackups {
             newest: Some(backup_id(SLOT)),
             ..ScheduledBackups::default()
         }),
@@ -199,33 +202,33 @@ fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
 /// Plan and manifest of a requested backup.
 fn records() -> (BackupPlan, BackupManifest) {
     let mut order = order();
-    order.origin = BackupOrigin::Hand;
-    order.asked = Some(asked("word"));
+    order.origin = BackupOrigin::Manual;
+    order.requester = Some(asked("word"));
     order.scope = BackupScope::One(name("notes"));
     let plan = plan_backup(&order, &cluster(), &described()).unwrap();
     let mut manifest = manifest();
-    manifest.origin = BackupOrigin::Hand;
-    manifest.asked = plan.asked.clone();
+    manifest.origin = BackupOrigin::Manual;
+    manifest.requester = plan.requester.clone();
     (plan, manifest)
 }
 
 #[test]
 fn requester_is_recorded_only_for_a_manual_backup() {
     let (mut plan, mut manifest) = records();
-    assert_eq!(plan.asked, Some(asked("word")));
+    assert_eq!(plan.requester, Some(asked("word")));
     let of = |plan: &BackupPlan| serde_json::to_vec(plan).unwrap();
     let again: BackupPlan = read(SLOT, "plan.json", &of(&plan)).unwrap();
     assert_eq!(again, plan);
     let of_all = |manifest: &BackupManifest| serde_json::to_vec(manifest).unwrap();
     let again: BackupManifest = read(SLOT, "manifest.json", &of_all(&manifest)).unwrap();
     assert_eq!(again, manifest);
-    for origin in [BackupOrigin::Clock, BackupOrigin::Stop] {
+    for origin in [BackupOrigin::Scheduled, BackupOrigin::Final] {
         (plan.origin, manifest.origin) = (origin, origin);
         let refused = read::<BackupPlan>(SLOT, "plan.json", &of(&plan)).unwrap_err();
-        assert_eq!(refused.fault, RecordFault::Asked);
+        assert_eq!(refused.fault, RecordFault::UnexpectedRequester);
         let refused =
             read::<BackupManifest>(SLOT, "manifest.json", &of_all(&manifest)).unwrap_err();
-        assert_eq!(refused.fault, RecordFault::Asked);
+        assert_eq!(refused.fault, RecordFault::UnexpectedRequester);
     }
     // The plan of a scheduled backup omits the `asked` field.
     let value = serde_json::to_value(planned()).unwrap();

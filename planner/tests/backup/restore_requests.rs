@@ -1,6 +1,6 @@
 //! Tests how a manual restore request is planned, and when it is rejected.
 
-use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use planner::backup::restore::request::{
     ExistingCollections, Refusal, RestoreRequest, job_collections, named_backup, newest_backup,
 };
@@ -51,8 +51,8 @@ fn of(collection: Option<&str>, new_name: Option<&str>) -> RestoreRequest {
 fn made(ask: &RestoreRequest, there: &ExistingCollections) -> Vec<(String, String, NameChange)> {
     let pieces = job_collections(ask, &manifest(), there).unwrap();
     let named = |(name, piece): (CollectionName, JobCollection)| {
-        assert_eq!(piece.at, JobCollectionState::Waiting);
-        (name.0, piece.from.0, piece.then)
+        assert_eq!(piece.state, JobCollectionState::Waiting);
+        (name.0, piece.from.0, piece.name_change)
     };
     pieces.into_iter().map(named).collect()
 }
@@ -75,8 +75,8 @@ fn beside(name: &str) -> String {
 #[test]
 fn a_missing_collection_is_restored_under_a_new_name_and_aliased_at_the_end() {
     let all = made(&of(None, None), &there(&["other"]));
-    let books = triple(&beside("books"), "books", NameChange::Name);
-    let films = triple(&beside("films"), "films", NameChange::Name);
+    let books = triple(&beside("books"), "books", NameChange::TakeFreeName);
+    let films = triple(&beside("films"), "films", NameChange::TakeFreeName);
     assert_eq!(all, [books.clone(), films]);
     assert_eq!(made(&of(Some("books"), None), &there(&["films"])), [books]);
 }
@@ -90,12 +90,12 @@ fn a_collection_is_restored_next_to_the_existing_one_under_another_name() {
         [triple("books-2", "books", NameChange::Nothing)]
     );
     let switch = RestoreRequest {
-        switch: true,
+        switch_alias: true,
         ..beside
     };
     assert_eq!(
         made(&switch, &there),
-        [triple("books-2", "books", NameChange::Switch)]
+        [triple("books-2", "books", NameChange::SwitchAlias)]
     );
 }
 
@@ -111,7 +111,7 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     let all = made(&replace(of(None, None)), &there);
     let books = NameChange::Replace { uuid: uuid.clone() };
     // `films` does not exist in the cluster, so there is nothing to replace.
-    let films = triple(&beside("films"), "films", NameChange::Name);
+    let films = triple(&beside("films"), "films", NameChange::TakeFreeName);
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
     assert_eq!(named, [triple("new", "books", books)]);
@@ -121,7 +121,7 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
 fn conflicts_are_rejected_with_a_reason() {
     let full = there(&["books", "films"]);
     let switch = |ask| RestoreRequest {
-        switch: true,
+        switch_alias: true,
         ..ask
     };
     let replace = |ask| RestoreRequest {
@@ -177,19 +177,19 @@ fn an_incomplete_collection_is_not_restored() {
 #[test]
 fn contradictory_options_are_rejected() {
     let good = of(Some("books"), Some("b"));
-    assert!(good.makes_sense().is_ok());
+    assert!(good.validate().is_ok());
     for (ask, says) in [
         (of(None, Some("b")), "--collection"),
         (
             RestoreRequest {
-                switch: true,
+                switch_alias: true,
                 ..of(Some("books"), None)
             },
             "--as",
         ),
         (
             RestoreRequest {
-                switch: true,
+                switch_alias: true,
                 replace: true,
                 ..good.clone()
             },
@@ -203,7 +203,7 @@ fn contradictory_options_are_rejected() {
             "cannot be combined",
         ),
     ] {
-        let why = ask.makes_sense().unwrap_err();
+        let why = ask.validate().unwrap_err();
         assert!(
             matches!(&why, Refusal::Invalid(why) if why.contains(says)),
             "{why:?}"
@@ -212,13 +212,13 @@ fn contradictory_options_are_rejected() {
 }
 
 /// The sample backup and an older one created by Qdrant 1.18.0, as seen from Qdrant version `running`.
-fn seen(running: &str) -> [KnownBackup; 2] {
+fn seen(running: &str) -> [CatalogedBackup; 2] {
     let there = |id: BackupId, made_by: &str| {
         let mut manifest = manifest();
         manifest.source.qdrant = made_by.to_owned();
-        KnownBackup {
+        CatalogedBackup {
             id,
-            state: BackupState::Made(BackupContents::of(&manifest, &[], running)),
+            state: BackupState::Finished(BackupContents::of(&manifest, &[], running)),
             pinned: false,
             tombstoned: false,
             restoring: false,
@@ -259,7 +259,7 @@ fn a_backup_of_a_newer_qdrant_needs_the_flag() {
         newer_qdrant: true,
         ..all
     };
-    assert!(accepts.makes_sense().is_err());
+    assert!(accepts.validate().is_err());
 }
 
 /// A request to replace `books`, and a cluster in which an earlier restore made `books` an alias of `restored`.
@@ -292,8 +292,11 @@ fn an_alias_stands_for_its_collection_and_the_new_name_does_not_grow() {
         let pieces = job_collections(&ask, &later, &there).unwrap();
         let piece = &pieces[&sample::name(&beside("books"))];
         let uuid = format!("uuid of {restored}");
-        assert_eq!((piece.from.0.as_str(), &piece.present), (restored, &None));
-        assert_eq!(piece.then, NameChange::Replace { uuid });
+        assert_eq!(
+            (piece.from.0.as_str(), &piece.existing_collection),
+            (restored, &None)
+        );
+        assert_eq!(piece.name_change, NameChange::Replace { uuid });
     }
 }
 
@@ -303,7 +306,7 @@ fn the_same_backup_replaces_what_was_restored_from_it() {
     let pieces = job_collections(&ask, &manifest(), &there).unwrap();
     let piece = &pieces[&sample::name(&format!("{}_2", beside("books")))];
     assert_eq!(
-        (piece.from.0.as_str(), piece.subject()),
+        (piece.from.0.as_str(), piece.existing_name()),
         ("books", &sample::name(&beside("books")))
     );
 }
@@ -346,7 +349,7 @@ fn an_alias_that_was_switched_since_the_backup_stands_for_its_present_collection
     let pieces = job_collections(&ask, &manifest, &there(&["films", "books"])).unwrap();
     let piece = pieces.values().next().unwrap();
     assert_eq!(
-        (piece.from.0.as_str(), piece.subject().0.as_str()),
+        (piece.from.0.as_str(), piece.existing_name().0.as_str()),
         ("films", "films")
     );
 }

@@ -1,8 +1,8 @@
 //! Tests when a manual restore is refused for lack of disk space.
 
+use planner::backup::restore::capacity::check_capacity;
 use planner::backup::restore::request::{ExistingCollections, RestoreRequest, job_collections};
-use planner::backup::restore::room::check_room;
-use planner::capacity::Level;
+use planner::capacity::Usage;
 use planner::ids::Token;
 use planner::records::backup::FileEntry;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
@@ -20,7 +20,7 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
         ..entry.files[0].clone()
     };
     entry.files = shards.iter().map(file).collect();
-    entry.description.as_mut().unwrap().copies = replicas;
+    entry.description.as_mut().unwrap().replicas = replicas;
     let request = RestoreRequest {
         collection: Some(entry.name.clone()),
         ..RestoreRequest::default()
@@ -32,16 +32,16 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
         at: manifest.ended,
         backup: manifest.backup,
         source: None,
-        pieces: job_collections(&request, &manifest, &ExistingCollections::default()).unwrap(),
-        tries: 0,
+        collections: job_collections(&request, &manifest, &ExistingCollections::default()).unwrap(),
+        attempts: 0,
         state: RestoreJobState::Running,
     };
-    let disk = |free| Level {
+    let disk = |free| Usage {
         used: (1000 - free) * MIB,
         size: 1000 * MIB,
     };
     let disks: Vec<_> = free.iter().map(|free| free.map(disk)).collect();
-    let refused = check_room(&job, &manifest, &disks).err()?;
+    let refused = check_capacity(&job, &manifest, &disks).err()?;
     Some(refused.why().to_owned())
 }
 

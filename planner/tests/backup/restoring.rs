@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::restore::everything::{
-    self, Agreement, MustKeep, RestoreStep, TRIES, agree, begun, cleared, done, empty,
-    enough_peers_are_here, failed, finished, has_all_desired_tasks, lost, may_delete,
-    next_restore_step, replicas_are_placed, undone, without_refused,
+use planner::backup::restore::disaster_recovery::{
+    self, DeletionRefusal, MAX_ATTEMPTS, PointCountCheck, RestoreStep, compare_point_counts,
+    enough_peers_are_here, has_all_desired_tasks, initial_progress, lost_collections,
+    marked_finished, may_delete, next_restore_step, replicas_are_placed, with_backup,
+    with_backup_corrupt, with_collection_restored, with_collections_pending, without_collections,
+    without_refused,
 };
 use planner::backup::restore::shard_keys::{FILLER_SHARDS, KeyStep, keys_in_order};
 use planner::ids::PeerId;
@@ -19,7 +21,7 @@ use planner::repair::liveness::Liveness;
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, manifest, name};
 
 fn record() -> RestoreProgress {
-    begun(&empty(generation(2)), &manifest())
+    with_backup(&initial_progress(generation(2)), &manifest())
 }
 
 fn collections(of: &RestoreProgress) -> Vec<(&str, &CollectionProgress)> {
@@ -31,21 +33,21 @@ fn collections(of: &RestoreProgress) -> Vec<(&str, &CollectionProgress)> {
 
 #[test]
 fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
-    let record = empty(generation(2));
-    assert_eq!(next_restore_step(&record), RestoreStep::Choose);
-    let record = begun(&record, &manifest());
+    let record = initial_progress(generation(2));
+    assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
+    let record = with_backup(&record, &manifest());
     let mut steps = Vec::new();
     let mut now = record;
     loop {
         now = match next_restore_step(&now) {
-            RestoreStep::Collection(of, name) => {
+            RestoreStep::RestoreCollection(of, name) => {
                 assert_eq!(of, backup_id(SLOT));
                 steps.push(name.0.clone());
-                done(&now, &name, "any")
+                with_collection_restored(&now, &name, "any")
             }
             RestoreStep::Finish(of) => {
                 assert_eq!(of, Some(backup_id(SLOT)));
-                finished(&now)
+                marked_finished(&now)
             }
             RestoreStep::Finished => break,
             other => panic!("{other:?}"),
@@ -59,10 +61,13 @@ fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
 fn a_rejected_collection_is_left_out_only_if_another_is_restored() {
     let (articles, notes) = (name("articles"), name("notes"));
     assert_eq!(without_refused(&record()), None);
-    let without = without_refused(&done(&record(), &notes, "any")).unwrap();
+    let without = without_refused(&with_collection_restored(&record(), &notes, "any")).unwrap();
     let gone = vec![articles];
-    let rest = cleared(&without, &gone);
-    assert_eq!(next_restore_step(&without), RestoreStep::Clear(gone));
+    let rest = without_collections(&without, &gone);
+    assert_eq!(
+        next_restore_step(&without),
+        RestoreStep::DeleteLeftovers(gone)
+    );
     let end = RestoreStep::Finish(Some(backup_id(SLOT)));
     assert_eq!(next_restore_step(&rest), end);
 }
@@ -71,7 +76,7 @@ fn a_rejected_collection_is_left_out_only_if_another_is_restored() {
 fn incomplete_collections_are_not_restored() {
     let mut there = manifest();
     there.collections[1].complete = false;
-    let record = begun(&empty(generation(2)), &there);
+    let record = with_backup(&initial_progress(generation(2)), &there);
     assert_eq!(
         collections(&record),
         [("articles", &CollectionProgress::Pending)]
@@ -80,35 +85,35 @@ fn incomplete_collections_are_not_restored() {
 
 #[test]
 fn a_backup_that_fails_twice_is_abandoned_with_its_restored_collections() {
-    let first = done(&record(), &name("articles"), "a");
-    let (again, given_up) = failed(&first, backup_id(SLOT));
+    let first = with_collection_restored(&record(), &name("articles"), "a");
+    let (again, given_up) = with_backup_corrupt(&first, backup_id(SLOT));
     assert!(!given_up);
-    assert_eq!((again.backup, again.tries), (Some(backup_id(SLOT)), 1));
+    assert_eq!((again.backup, again.attempts), (Some(backup_id(SLOT)), 1));
     // Restored collections are kept; only the failed one is retried.
     assert_eq!(
         next_restore_step(&again),
-        RestoreStep::Collection(backup_id(SLOT), name("notes"))
+        RestoreStep::RestoreCollection(backup_id(SLOT), name("notes"))
     );
-    let (over, given_up) = failed(&again, backup_id(SLOT));
-    assert!(given_up && TRIES == 2);
-    assert_eq!(over.given_up, BTreeSet::from([backup_id(SLOT)]));
-    assert_eq!(next_restore_step(&over), RestoreStep::Choose);
+    let (over, given_up) = with_backup_corrupt(&again, backup_id(SLOT));
+    assert!(given_up && MAX_ATTEMPTS == 2);
+    assert_eq!(over.abandoned, BTreeSet::from([backup_id(SLOT)]));
+    assert_eq!(next_restore_step(&over), RestoreStep::ChooseBackup);
     // The older backup has no `notes`, so that collection is deleted first.
     let mut older = manifest();
     older.backup = backup_id("20260228T090000Z");
     older
         .collections
         .retain(|there| there.name == name("articles"));
-    let next_one = begun(&over, &older);
-    assert_eq!(next_one.tries, 0);
-    let RestoreStep::Clear(names) = next_restore_step(&next_one) else {
+    let next_one = with_backup(&over, &older);
+    assert_eq!(next_one.attempts, 0);
+    let RestoreStep::DeleteLeftovers(names) = next_restore_step(&next_one) else {
         panic!("{:?}", next_restore_step(&next_one));
     };
     assert_eq!(
         (next_one.backup, &names),
         (Some(older.backup), &vec![name("notes")])
     );
-    let next_one = cleared(&next_one, &names);
+    let next_one = without_collections(&next_one, &names);
     assert_eq!(
         collections(&next_one),
         [("articles", &CollectionProgress::Pending)]
@@ -117,13 +122,13 @@ fn a_backup_that_fails_twice_is_abandoned_with_its_restored_collections() {
 
 #[test]
 fn a_backup_found_corrupt_before_it_is_chosen_is_abandoned() {
-    let nothing = empty(generation(2));
-    let (record, given_up) = failed(&nothing, backup_id(SLOT));
+    let nothing = initial_progress(generation(2));
+    let (record, given_up) = with_backup_corrupt(&nothing, backup_id(SLOT));
     assert!(given_up);
-    assert_eq!(record.given_up, BTreeSet::from([backup_id(SLOT)]));
+    assert_eq!(record.abandoned, BTreeSet::from([backup_id(SLOT)]));
     assert_eq!(
-        (record.tries, next_restore_step(&record)),
-        (0, RestoreStep::Choose)
+        (record.attempts, next_restore_step(&record)),
+        (0, RestoreStep::ChooseBackup)
     );
 }
 
@@ -133,16 +138,22 @@ fn of((collection, uuid): (&str, &str)) -> (CollectionName, String) {
 
 #[test]
 fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
-    let all = done(
-        &done(&record(), &name("articles"), "a"),
+    let all = with_collection_restored(
+        &with_collection_restored(&record(), &name("articles"), "a"),
         &name("notes"),
         "n",
     );
     let all_there = BTreeMap::from([("articles", "a"), ("notes", "n")].map(of));
-    assert_eq!(lost(&cluster(), &all_there, &all), Ok(Vec::new()));
+    assert_eq!(
+        lost_collections(&cluster(), &all_there, &all),
+        Ok(Vec::new())
+    );
     // The collection was recreated under the same name, so its replicas were never compared.
     let anew = BTreeMap::from([("articles", "a"), ("notes", "another")].map(of));
-    assert_eq!(lost(&cluster(), &anew, &all), Ok(vec![name("notes")]));
+    assert_eq!(
+        lost_collections(&cluster(), &anew, &all),
+        Ok(vec![name("notes")])
+    );
     let mut view = cluster();
     for copy in collection(&mut view, "notes")
         .shards
@@ -153,22 +164,25 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
     {
         copy.state = ReplicaState::Other("Dead".to_owned());
     }
-    assert_eq!(lost(&view, &all_there, &all), Ok(vec![name("notes")]));
-    let again = undone(&all, &[name("notes")]);
+    assert_eq!(
+        lost_collections(&view, &all_there, &all),
+        Ok(vec![name("notes")])
+    );
+    let again = with_collections_pending(&all, &[name("notes")]);
     assert_eq!(
         next_restore_step(&again),
-        RestoreStep::Collection(backup_id(SLOT), name("notes"))
+        RestoreStep::RestoreCollection(backup_id(SLOT), name("notes"))
     );
     let Observed::Known(there) = &mut view.collections else {
         panic!("known");
     };
     there.remove(&name("articles"));
     assert_eq!(
-        lost(&view, &all_there, &all),
+        lost_collections(&view, &all_there, &all),
         Ok(vec![name("articles"), name("notes")])
     );
     view.collections = Observed::Unknown("no answer".to_owned());
-    lost(&view, &all_there, &all).unwrap_err();
+    lost_collections(&view, &all_there, &all).unwrap_err();
 }
 
 #[test]
@@ -177,29 +191,32 @@ fn only_the_restores_own_unfinished_collections_may_be_deleted() {
     let record = record();
     let may = |record: &RestoreProgress, of: &str| may_delete(record, &ours, &name(of));
     assert_eq!(may(&record, "articles"), Ok(()));
-    assert_eq!(may(&record, "somebody's"), Err(MustKeep::NotOurs));
-    let one_done = done(&record, &name("articles"), "a");
-    assert_eq!(may(&one_done, "articles"), Err(MustKeep::Done));
-    assert_eq!(may(&finished(&record), "articles"), Err(MustKeep::Finished));
+    assert_eq!(may(&record, "somebody's"), Err(DeletionRefusal::NotOurs));
+    let one_done = with_collection_restored(&record, &name("articles"), "a");
+    assert_eq!(may(&one_done, "articles"), Err(DeletionRefusal::Done));
+    assert_eq!(
+        may(&marked_finished(&record), "articles"),
+        Err(DeletionRefusal::Finished)
+    );
     let other = may_delete(&record, &generation(3), &name("articles"));
-    assert_eq!(other, Err(MustKeep::Generation));
+    assert_eq!(other, Err(DeletionRefusal::OtherGeneration));
 }
 
 #[test]
 fn the_restore_waits_for_all_desired_tasks_until_the_timeout() {
     let mut view = cluster();
-    view.wanted_tasks = Some(4);
+    view.desired_tasks = Some(4);
     assert!(
         enough_peers_are_here(&view, true).is_err(),
         "the formation is not complete"
     );
-    view.service.complete = true;
+    view.service.reached_initial_size = true;
     let why = enough_peers_are_here(&view, false).unwrap_err();
     assert_eq!(why.to_string(), "3 of 4 tasks have joined");
     assert_eq!(enough_peers_are_here(&view, true), Ok(()));
-    view.wanted_tasks = Some(3);
+    view.desired_tasks = Some(3);
     assert_eq!(enough_peers_are_here(&view, false), Ok(()));
-    view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true;
+    view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true;
     enough_peers_are_here(&view, false).unwrap_err();
 }
 
@@ -207,7 +224,7 @@ fn the_restore_waits_for_all_desired_tasks_until_the_timeout() {
 fn formation_of_a_scaled_in_service_completes_with_the_desired_tasks() {
     let mut view = cluster();
     let with = |view: &mut ClusterView, wanted| {
-        view.wanted_tasks = wanted;
+        view.desired_tasks = wanted;
         has_all_desired_tasks(view)
     };
     assert!(!with(&mut view, Some(3)), "the count is not from ECS");
@@ -216,16 +233,17 @@ fn formation_of_a_scaled_in_service_completes_with_the_desired_tasks() {
     assert!(!with(&mut view, Some(4)), "a task is starting");
     assert!(!with(&mut view, None), "the desired count is unknown");
     assert!(!with(&mut view, Some(0)), "the service is stopping");
-    view.service.complete = true;
+    view.service.reached_initial_size = true;
     assert!(!with(&mut view, Some(3)), "formation is complete");
-    view.service.complete = false;
-    view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true;
+    view.service.reached_initial_size = false;
+    view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true;
     assert!(!with(&mut view, Some(3)), "one is being stopped");
 }
 
 #[test]
 fn a_restore_continues_after_quorum_recovery() {
-    let of = |number| everything::ours(Some(record()), &generation(number));
+    let of =
+        |number| disaster_recovery::progress_of_generation(Some(record()), &generation(number));
     assert_eq!(of(2), Ok(record()));
     let later = of(3).unwrap();
     assert_eq!(later.generation, generation(3));
@@ -236,8 +254,8 @@ fn a_restore_continues_after_quorum_recovery() {
         "{refused}"
     );
     assert_eq!(
-        everything::ours(None, &generation(2)),
-        Ok(empty(generation(2)))
+        disaster_recovery::progress_of_generation(None, &generation(2)),
+        Ok(initial_progress(generation(2)))
     );
 }
 
@@ -249,7 +267,7 @@ fn a_peer_that_joins_during_the_load_does_not_block_the_comparison() {
     }
     let entry = &backup.collections[0];
     assert!(replicas_are_placed(&view, &articles, entry).is_err());
-    let holders = everything::loaded_holders(&view, &articles, entry).unwrap();
+    let holders = disaster_recovery::loaded_holders(&view, &articles, entry).unwrap();
     assert_eq!(holders[&ShardId(0)], [PeerId(1), PeerId(2)].into());
 }
 
@@ -328,9 +346,9 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
                 shard: ShardId(0),
                 from: PeerId(1),
                 to: PeerId(2),
-                sync: true,
-                files: false,
-                stalled: std::time::Duration::ZERO,
+                keeps_source: true,
+                is_snapshot: false,
+                stalled_for: std::time::Duration::ZERO,
             });
         },
         "transfers are in progress",
@@ -344,31 +362,41 @@ fn a_shard_is_restored_when_all_replicas_have_the_same_count() {
     let file = &there.collections[0].files[0];
     let counts = |all: [u64; 3]| (1..).map(PeerId).zip(all).collect::<BTreeMap<_, _>>();
     for between in [10, 11, 12] {
-        assert_eq!(agree(file, &counts([between; 3])), Ok(Agreement::Agrees));
+        assert_eq!(
+            compare_point_counts(file, &counts([between; 3])),
+            Ok(PointCountCheck::Agrees)
+        );
     }
-    let more = Agreement::Differs { restored: 13 };
-    assert_eq!(agree(file, &counts([13; 3])), Ok(more));
+    let more = PointCountCheck::Differs { restored: 13 };
+    assert_eq!(compare_point_counts(file, &counts([13; 3])), Ok(more));
     // The only point was deleted before the snapshot, and another was written after it.
     let mut one = file.clone();
-    (one.before.points, one.after.points) = (1, 1);
-    let none = Agreement::Differs { restored: 0 };
-    assert_eq!(agree(&one, &counts([0; 3])), Ok(none));
+    (one.points_before.points, one.points_after.points) = (1, 1);
+    let none = PointCountCheck::Differs { restored: 0 };
+    assert_eq!(compare_point_counts(&one, &counts([0; 3])), Ok(none));
     let mut large = file.clone();
-    (large.before.points, large.after.points) = (2_000_000, 2_000_000);
+    (large.points_before.points, large.points_after.points) = (2_000_000, 2_000_000);
     let estimates = counts([2_000_000, 2_000_900, 2_000_000]);
-    assert!(agree(&large, &estimates).is_ok() && agree(file, &estimates).is_err());
-    assert!(agree(&large, &counts([2_000_000, 2_000_000, 0])).is_err());
-    let differ = agree(file, &counts([11, 11, 0])).unwrap_err().to_string();
+    assert!(
+        compare_point_counts(&large, &estimates).is_ok()
+            && compare_point_counts(file, &estimates).is_err()
+    );
+    assert!(compare_point_counts(&large, &counts([2_000_000, 2_000_000, 0])).is_err());
+    let differ = compare_point_counts(file, &counts([11, 11, 0]))
+        .unwrap_err()
+        .to_string();
     assert!(differ.contains("peer 3 has 0 points"), "{differ}");
     assert_eq!(
-        agree(file, &BTreeMap::new()).unwrap_err().to_string(),
+        compare_point_counts(file, &BTreeMap::new())
+            .unwrap_err()
+            .to_string(),
         "the shard has no replica"
     );
 }
 
 #[test]
 fn keys_are_created_in_shard_order_with_temporary_fillers_for_gaps() {
-    let word = |text: &str| ShardKey::Word(text.to_owned());
+    let word = |text: &str| ShardKey::Text(text.to_owned());
     let had = |all: &[(u32, &ShardKey)]| {
         let all = all.iter().map(|(id, key)| (ShardId(*id), (*key).clone()));
         all.collect::<BTreeMap<_, _>>()
@@ -412,16 +440,23 @@ fn keys_are_created_in_shard_order_with_temporary_fillers_for_gaps() {
 #[test]
 fn a_failing_older_backup_is_abandoned_and_the_choice_is_repeated() {
     let older = backup_id("20260101T000000Z");
-    let mut record = everything::chosen(&record(), &manifest(), [(name("a"), older)].into());
-    for _ in 0..TRIES {
+    let mut record = disaster_recovery::with_backup_and_fallbacks(
+        &record(),
+        &manifest(),
+        [(name("a"), older)].into(),
+    );
+    for _ in 0..MAX_ATTEMPTS {
         assert_eq!(
             next_restore_step(&record),
-            RestoreStep::Collection(older, name("a"))
+            RestoreStep::RestoreCollection(older, name("a"))
         );
-        record = failed(&record, older).0;
+        record = with_backup_corrupt(&record, older).0;
     }
-    assert_eq!(next_restore_step(&record), RestoreStep::Choose);
-    assert_eq!((record.given_up, record.older.len()), ([older].into(), 0));
+    assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
+    assert_eq!(
+        (record.abandoned, record.fallback_backups.len()),
+        ([older].into(), 0)
+    );
 }
 
 /// Replays the steps as Qdrant would: a new shard key gets the shard ids after the highest one in use.
@@ -451,17 +486,29 @@ fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
 #[test]
 fn a_corrupt_collection_does_not_undo_those_that_are_restored() {
     let (newest, older) = (backup_id(SLOT), backup_id("20260101T000000Z"));
-    let mut record = done(&record(), &name("articles"), "a");
-    for _ in 0..TRIES {
-        record = everything::collection_failed(&record, newest, &name("notes")).0;
+    let mut record = with_collection_restored(&record(), &name("articles"), "a");
+    for _ in 0..MAX_ATTEMPTS {
+        record = disaster_recovery::collection_failed(&record, newest, &name("notes")).0;
     }
-    assert_eq!(next_restore_step(&record), RestoreStep::Choose);
-    let again = everything::chosen(&record, &manifest(), [(name("notes"), older)].into());
-    assert_eq!(everything::pending(&again), [(older, name("notes"))]);
+    assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
+    let again = disaster_recovery::with_backup_and_fallbacks(
+        &record,
+        &manifest(),
+        [(name("notes"), older)].into(),
+    );
+    assert_eq!(
+        disaster_recovery::pending_collections(&again),
+        [(older, name("notes"))]
+    );
     // A collection whose source backup has changed is restored again.
     let both = [(name("articles"), older), (name("notes"), older)];
     assert_eq!(
-        everything::pending(&everything::chosen(&record, &manifest(), both.into())).len(),
+        disaster_recovery::pending_collections(&disaster_recovery::with_backup_and_fallbacks(
+            &record,
+            &manifest(),
+            both.into()
+        ))
+        .len(),
         2
     );
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use planner::backup::create::resume::{
-    CollectionLoss, FINISH_WITHIN, GiveUpReason, ResumeDecision, UnfinishedBackup,
-    finish_or_give_up, is_worth_repeating,
+    AbandonReason, CollectionLoss, FINISH_WITHIN, ResumeDecision, UnfinishedBackup,
+    finish_or_abandon, is_worth_repeating,
 };
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{ShardId, ShardRef};
@@ -38,7 +38,7 @@ impl Scene {
     }
 
     fn resume(&self) -> ResumeDecision {
-        finish_or_give_up(self.unfinished())
+        finish_or_abandon(self.unfinished())
     }
 
     fn unfinished(&self) -> UnfinishedBackup<'_> {
@@ -49,7 +49,7 @@ impl Scene {
             newest: self.newest,
             generation: &self.generation,
             view: &self.view,
-            limit: FINISH_WITHIN,
+            max_age: FINISH_WITHIN,
         }
     }
 
@@ -81,19 +81,19 @@ fn expired_superseded_or_other_generation_backup_is_aborted() {
     scene.age = FINISH_WITHIN + Duration::from_secs(1);
     assert_eq!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::TooOld { age: scene.age })
+        ResumeDecision::Abandon(AbandonReason::TooOld { age: scene.age })
     );
     let mut scene = Scene::new();
     scene.newest = backup_id("20260228T093000Z");
     assert_eq!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::Overtaken { by: scene.newest })
+        ResumeDecision::Abandon(AbandonReason::NewerBackupPlanned { by: scene.newest })
     );
     let mut scene = Scene::new();
     scene.generation = generation(2);
     assert_eq!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::OtherGeneration)
+        ResumeDecision::Abandon(AbandonReason::OtherGeneration)
     );
 }
 
@@ -117,9 +117,9 @@ fn backup_continues_while_one_collection_can_be_completed() {
     let given_up = scene.resume();
     assert_eq!(
         given_up,
-        ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
+        ResumeDecision::Abandon(AbandonReason::NothingLeft(lost))
     );
-    let ResumeDecision::GiveUp(why) = given_up else {
+    let ResumeDecision::Abandon(why) = given_up else {
         panic!("expected an abort");
     };
     assert!(
@@ -134,13 +134,13 @@ fn uploaded_shard_needs_its_replica_but_not_its_task() {
     let mut scene = Scene::new();
     scene.parts = parts(&scene.plan);
     for peer in scene.view.peers.values_mut() {
-        peer.details.ending = true;
+        peer.details.is_stopping = true;
     }
     assert_eq!(scene.resume(), ResumeDecision::Finish);
     scene.parts.clear();
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
     ));
 }
 
@@ -152,7 +152,7 @@ fn failed_part_makes_its_collection_incomplete() {
         part.outcome = PartOutcome::Failed("no space left".to_owned());
     }
     scene.parts.remove(1);
-    let ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost)) = scene.resume() else {
+    let ResumeDecision::Abandon(AbandonReason::NothingLeft(lost)) = scene.resume() else {
         panic!("expected an abort");
     };
     assert_eq!(lost[0].1, CollectionLoss::Failed(shard("articles", 0)));
@@ -178,14 +178,14 @@ fn unknown_cluster_state_does_not_abort_a_backup() {
     all.remove(&name("articles"));
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
     ));
     let mut scene = Scene::new();
     collection(&mut scene.view, "notes").shards.clear();
     scene.gone(3);
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::GiveUp(GiveUpReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
     ));
 }
 
@@ -193,7 +193,7 @@ fn unknown_cluster_state_does_not_abort_a_backup() {
 fn a_backup_is_repeated_only_if_another_replica_can_replace_a_lost_source() {
     let stop = |scene: &mut Scene, peer: u64| {
         let peer = scene.view.peers.get_mut(&PeerId(peer)).unwrap();
-        peer.details.ending = true;
+        peer.details.is_stopping = true;
     };
     let mut scene = Scene::new();
     assert!(!is_worth_repeating(scene.unfinished()));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::restore::replicas::{
-    Load, LoadState, Loads, all_loads_ended, dead_voters, has_lost_holder, may_interrupt,
-    may_keep_loading, may_load, may_resume, moves_before_loads, waits_for_moves,
+    LoadState, Loads, ReplicaLoad, all_loads_ended, dead_voters, has_lost_holder, may_interrupt,
+    may_keep_loading, may_load, may_resume, should_rebalance_first, waits_for_moves,
 };
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -22,7 +22,10 @@ fn reports(file: &str, state: LoadState) -> BTreeMap<PeerId, Loads> {
         .map(|peer| (peer, Loads::new()))
         .collect();
     let file = file.to_owned();
-    reports.insert(PeerId(1), [(ShardId(0), Load { file, state })].into());
+    reports.insert(
+        PeerId(1),
+        [(ShardId(0), ReplicaLoad { file, state })].into(),
+    );
     reports
 }
 
@@ -136,9 +139,9 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
         shard: ShardId(0),
         from: PeerId(1),
         to: PeerId(4),
-        sync: false,
-        files: true,
-        stalled: Duration::ZERO,
+        keeps_source: false,
+        is_snapshot: true,
+        stalled_for: Duration::ZERO,
     });
     assert!(waits_for_moves(&view, large, just_now));
     assert!(!waits_for_moves(&view, 1 << 20, just_now));
@@ -158,8 +161,8 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
 
 #[test]
 fn only_a_large_file_makes_disaster_recovery_wait_for_moves() {
-    assert!(!moves_before_loads([1 << 20, 31 << 20].into_iter()));
-    assert!(moves_before_loads([1 << 20, 32 << 20].into_iter()));
+    assert!(!should_rebalance_first([1 << 20, 31 << 20].into_iter()));
+    assert!(should_rebalance_first([1 << 20, 32 << 20].into_iter()));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::catalog::{BackupState, KnownBackup};
-use planner::backup::prune::reasons::{DeleteReason, KeepReason, Tier};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::{
     RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
 };
@@ -17,28 +17,32 @@ use crate::sample::{at, backup_id, contents, name, seen, seen_at, standing};
 /// Settings with all tiers disabled, so that only the unconditional rules keep backups.
 fn nothing() -> RetentionSettings {
     RetentionSettings {
-        all_for: Duration::ZERO,
+        keep_all_for: Duration::ZERO,
         hourly: 0,
         daily: 0,
         monthly: 0,
-        floor: 2,
-        per_round: 100,
+        min_kept_while_failing: 2,
+        max_deletions_per_pass: 100,
         ..RetentionSettings::default()
     }
 }
 
-fn kept(settings: &RetentionSettings, backups: &[KnownBackup], failing: bool) -> Vec<String> {
+fn kept(settings: &RetentionSettings, backups: &[CatalogedBackup], failing: bool) -> Vec<String> {
     let decisions = decide_retention(settings, backups, failing);
     let kept = decisions.iter().filter(|(_, decision)| decision.keeps());
     kept.map(|(id, _)| id.to_string()).collect()
 }
 
-fn decision(settings: &RetentionSettings, backups: &[KnownBackup], of: &str) -> RetentionDecision {
+fn decision(
+    settings: &RetentionSettings,
+    backups: &[CatalogedBackup],
+    of: &str,
+) -> RetentionDecision {
     decide_retention(settings, backups, false)[&backup_id(of)].clone()
 }
 
 /// Returns `count` backups at 15-minute intervals.
-fn scheduled_times(first: &str, count: u64) -> Vec<KnownBackup> {
+fn scheduled_times(first: &str, count: u64) -> Vec<CatalogedBackup> {
     let interval = Interval::default();
     let mut time = at(first);
     let mut backups = Vec::new();
@@ -69,11 +73,11 @@ fn no_backup_is_deleted_while_suspects_are_unread_for_up_to_two_days() {
 #[test]
 fn tiers_keep_the_expected_backups_over_several_days() {
     let settings = RetentionSettings {
-        all_for: Duration::from_secs(3600),
+        keep_all_for: Duration::from_secs(3600),
         hourly: 3,
         daily: 3,
         monthly: 2,
-        per_round: 1000,
+        max_deletions_per_pass: 1000,
         ..RetentionSettings::default()
     };
     let backups = scheduled_times("2028-02-26T00:00:00Z", 4 * 24 * 5 + 7);
@@ -104,14 +108,17 @@ fn tiers_keep_the_expected_backups_over_several_days() {
 #[test]
 fn a_default_history_has_a_bound() {
     let settings = RetentionSettings::default();
-    let bound: u64 = Tier::ALL.iter().map(|tier| tier.count(&settings)).sum();
+    let bound: u64 = RetentionTier::ALL
+        .iter()
+        .map(|tier| tier.count(&settings))
+        .sum();
     assert_eq!(bound, 16 + 24 + 30 + 12);
     let odd = RetentionSettings {
         interval: Interval::new(Duration::from_secs(86_400)).unwrap(),
         ..RetentionSettings::default()
     };
     assert_eq!(
-        Tier::Slot.count(&odd),
+        RetentionTier::Interval.count(&odd),
         1,
         "at least one where the interval is longer"
     );
@@ -144,7 +151,7 @@ fn backup_dated_a_century_ahead_displaces_one_backup_per_tier() {
 
 #[test]
 fn pinned_manual_foreign_and_in_use_backups_are_kept() {
-    let stays = |change: &dyn Fn(&mut KnownBackup)| {
+    let stays = |change: &dyn Fn(&mut CatalogedBackup)| {
         let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
         change(&mut backups[0]);
         decision(&nothing(), &backups, "20260228T090000Z")
@@ -152,7 +159,7 @@ fn pinned_manual_foreign_and_in_use_backups_are_kept() {
     assert_eq!(
         stays(&|_| {}),
         RetentionDecision::Delete {
-            why: DeleteReason::Outlived,
+            why: DeleteReason::Expired,
             now: true
         }
     );
@@ -166,8 +173,8 @@ fn pinned_manual_foreign_and_in_use_backups_are_kept() {
         only(KeepReason::Restoring)
     );
     assert_eq!(
-        stays(&|backup| contents(backup).origin = BackupOrigin::Hand),
-        only(KeepReason::ByHand)
+        stays(&|backup| contents(backup).origin = BackupOrigin::Manual),
+        only(KeepReason::Manual)
     );
     let foreign = || "a newer format".to_owned();
     assert_eq!(
@@ -183,8 +190,8 @@ fn pinned_manual_foreign_and_in_use_backups_are_kept() {
         only(KeepReason::Foreign(foreign()))
     );
     assert_eq!(
-        stays(&|backup| backup.state = BackupState::Unread("late".to_owned())),
-        only(KeepReason::Unread("late".to_owned()))
+        stays(&|backup| backup.state = BackupState::Unreadable("late".to_owned())),
+        only(KeepReason::Unreadable("late".to_owned()))
     );
 }
 
@@ -279,7 +286,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
             standing(backup, "b").complete = true;
         } else {
             contents(backup)
-                .deleted
+                .deleted_collections
                 .insert(name("b"), crate::sample::backup_id("20260228T010000Z"));
         }
     }
@@ -287,7 +294,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
     assert!(!kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
     // Without a recorded deletion, the last backup of `b` is kept forever.
     for backup in &mut backups {
-        contents(backup).deleted.clear();
+        contents(backup).deleted_collections.clear();
     }
     assert!(kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
 }
@@ -313,14 +320,14 @@ fn corrupt_backup_takes_no_tier_place_and_is_not_deleted_early() {
         kept(&settings, &backups, false),
         ["20260228T014500Z", "20260228T024500Z"]
     );
-    standing(&mut backups[11], "a").failed = true;
+    standing(&mut backups[11], "a").failed_verification = true;
     assert_eq!(
         kept(&settings, &backups, false),
         ["20260228T014500Z", "20260228T023000Z", "20260228T024500Z"]
     );
     // If a bug made all backups fail verification, no additional backup would be deleted.
     for backup in &mut backups {
-        standing(backup, "a").failed = true;
+        standing(backup, "a").failed_verification = true;
     }
     assert_eq!(
         kept(&settings, &backups, false),
@@ -335,7 +342,7 @@ fn newest_verified_backup_of_each_level_is_kept() {
     standing(&mut backups[1], "a").verified = Some(VerificationLevel::L2);
     standing(&mut backups[2], "a").verified = Some(VerificationLevel::L0);
     standing(&mut backups[3], "a").verified = Some(VerificationLevel::L1);
-    standing(&mut backups[3], "a").failed = true;
+    standing(&mut backups[3], "a").failed_verification = true;
     assert_eq!(
         kept(&nothing(), &backups, false),
         ["20260228T001500Z", "20260228T003000Z", "20260228T011500Z"]
@@ -362,7 +369,7 @@ fn while_backups_fail_the_newest_good_ones_stay() {
 #[test]
 fn deletions_per_pass_are_limited_and_unusable_backups_go_first() {
     let settings = RetentionSettings {
-        per_round: 3,
+        max_deletions_per_pass: 3,
         ..nothing()
     };
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 8);

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, KnownBackup};
+use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
 use planner::backup::create::manifest::{ClusterAtEnd, create_manifest};
-use planner::backup::create::plan::{BackupOrder, CollectionDescriptions, plan_backup};
+use planner::backup::create::plan::{BackupPlanInput, CollectionDescriptions, plan_backup};
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
@@ -78,7 +78,7 @@ pub fn cluster() -> ClusterView {
         zone: None,
         voter: true,
         uri: String::new(),
-        leaving: false,
+        draining: false,
         task: Some(task(id)),
         details: NodeDetails::default(),
     };
@@ -89,7 +89,7 @@ pub fn cluster() -> ClusterView {
     let collection = |shards: &[u64]| {
         let shards = (0..).map(ShardId).zip(shards.iter().map(|b| shard(*b)));
         Observed::Known(Collection {
-            factor: 3,
+            replication_factor: 3,
             busy_with: None,
             shards: shards.collect(),
             transfers: Vec::new(),
@@ -97,16 +97,16 @@ pub fn cluster() -> ClusterView {
     };
     ClusterView {
         local_peer: PeerId(1),
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
-        wanted_tasks: None,
+        desired_tasks: None,
         peers: (1..=3).map(|id| (PeerId(id), peer(id))).collect(),
         age: Duration::ZERO,
         collections: Observed::Known(BTreeMap::from([
             (name("articles"), collection(&[500, 400])),
             (name("notes"), collection(&[30])),
         ])),
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: ServiceView::default(),
     }
 }
@@ -127,9 +127,9 @@ pub fn description(shards: u32, aliases: &[&str]) -> CollectionDescription {
         indexes: BTreeMap::from([("lang".to_owned(), json!({"data_type": "keyword"}))]),
         aliases: aliases.iter().map(|text| (*text).to_owned()).collect(),
         sharding: Sharding::Auto,
-        keys: BTreeMap::new(),
+        shard_keys: BTreeMap::new(),
         shards,
-        copies: 3,
+        replicas: 3,
     }
 }
 
@@ -142,19 +142,19 @@ pub fn described() -> CollectionDescriptions {
 
 pub const SLOT: &str = "20260228T091500Z";
 
-pub fn order() -> BackupOrder {
-    BackupOrder {
+pub fn order() -> BackupPlanInput {
+    BackupPlanInput {
         backup: backup_id(SLOT),
-        origin: BackupOrigin::Clock,
-        asked: None,
+        origin: BackupOrigin::Scheduled,
+        requester: None,
         scope: BackupScope::All,
         source: source(),
-        repository: false,
+        uses_repository: false,
         now: at("2026-02-28T09:15:02Z"),
-        unfinished: BTreeSet::new(),
-        failed_before: BTreeSet::new(),
-        shut: BTreeMap::new(),
-        previous: BTreeMap::new(),
+        partly_restored: BTreeSet::new(),
+        failed_replicas: BTreeSet::new(),
+        closed_for: BTreeMap::new(),
+        previous_sources: BTreeMap::new(),
         deleted: BTreeMap::new(),
     }
 }
@@ -176,7 +176,7 @@ pub fn parts(plan: &BackupPlan) -> Vec<PartRecord> {
                 collection: collection.name.clone(),
                 shard: *shard,
                 holder: holder.clone(),
-                outcome: PartOutcome::Taken(StoredFile {
+                outcome: PartOutcome::Stored(StoredFile {
                     bytes: 1000,
                     sha256: Some(Sha256([7; 32])),
                     tree: None,
@@ -184,11 +184,11 @@ pub fn parts(plan: &BackupPlan) -> Vec<PartRecord> {
                     state_after: "Active".to_owned(),
                     started: at("2026-02-28T09:15:04Z"),
                     ended: at("2026-02-28T09:15:09Z"),
-                    before: PointCount {
+                    points_before: PointCount {
                         points: 10,
                         exact: true,
                     },
-                    after: PointCount {
+                    points_after: PointCount {
                         points: 12,
                         exact: true,
                     },
@@ -210,7 +210,7 @@ pub fn made(plan: &BackupPlan, parts: &[PartRecord]) -> BackupManifest {
     let (view, described, source) = (cluster(), described(), source());
     let end = ClusterAtEnd {
         view: &view,
-        described: &described,
+        descriptions: &described,
         source: &source,
         now: at("2026-02-28T09:15:20Z"),
     };
@@ -218,27 +218,27 @@ pub fn made(plan: &BackupPlan, parts: &[PartRecord]) -> BackupManifest {
 }
 
 /// A scheduled backup in which all the named collections are complete.
-pub fn seen(id: &str, complete: &[&str]) -> KnownBackup {
+pub fn seen(id: &str, complete: &[&str]) -> CatalogedBackup {
     seen_at(backup_id(id), complete)
 }
 
-pub fn seen_at(id: BackupId, complete: &[&str]) -> KnownBackup {
+pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
     let good = BackedUpCollection {
         complete: true,
         ..BackedUpCollection::default()
     };
-    KnownBackup {
+    CatalogedBackup {
         id,
-        state: BackupState::Made(BackupContents {
-            origin: BackupOrigin::Clock,
-            all: true,
+        state: BackupState::Finished(BackupContents {
+            origin: BackupOrigin::Scheduled,
+            covers_all_collections: true,
             generation: generation(1),
-            newer: None,
+            newer_qdrant_version: None,
             collections: complete.iter().map(|text| (name(text), good)).collect(),
-            deleted: BTreeMap::new(),
-            repository: false,
+            deleted_collections: BTreeMap::new(),
+            is_in_repository: false,
             bytes: 0,
-            seconds: 0,
+            duration_seconds: 0,
         }),
         pinned: false,
         tombstoned: false,
@@ -246,13 +246,13 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> KnownBackup {
     }
 }
 
-pub fn contents(seen: &mut KnownBackup) -> &mut BackupContents {
+pub fn contents(seen: &mut CatalogedBackup) -> &mut BackupContents {
     match &mut seen.state {
-        BackupState::Made(contents) => contents,
+        BackupState::Finished(contents) => contents,
         other => panic!("not made: {other:?}"),
     }
 }
 
-pub fn standing<'a>(seen: &'a mut KnownBackup, of: &str) -> &'a mut BackedUpCollection {
+pub fn standing<'a>(seen: &'a mut CatalogedBackup, of: &str) -> &'a mut BackedUpCollection {
     contents(seen).collections.entry(name(of)).or_default()
 }

@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 fn input(now: &str, newest: Option<&str>) -> ScheduleInput {
     ScheduleInput {
         now: at(now),
-        taken: known(newest.map(backup_id)),
+        existing_backups: known(newest.map(backup_id)),
         hold: None,
     }
 }
@@ -75,7 +75,7 @@ fn an_interval_divides_a_day() {
 fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
     let mut clock = clock("2026-02-28T09:03:00Z");
     let before = clock.tick(&input("2026-02-28T09:14:59Z", Some("20260228T090000Z")));
-    assert_eq!(why(&before), NotDueReason::Taken);
+    assert_eq!(why(&before), NotDueReason::AlreadyStarted);
     let DueBackup::NotYet { until, .. } = before.verdict else {
         panic!("not due");
     };
@@ -83,7 +83,7 @@ fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
     let now = clock.tick(&input("2026-02-28T09:15:00Z", Some("20260228T090000Z")));
     assert_eq!(due(&now), Some(backup_id("20260228T091500Z")));
     let again = clock.tick(&input("2026-02-28T09:15:01Z", Some("20260228T091500Z")));
-    assert_eq!(why(&again), NotDueReason::Taken);
+    assert_eq!(why(&again), NotDueReason::AlreadyStarted);
     assert_eq!(before.missed + now.missed + again.missed, 0);
 }
 
@@ -92,7 +92,7 @@ fn a_restart_takes_no_extra_backup() {
     // A restart shortly after the scheduled time takes no second backup if the backup's plan already exists.
     let mut early = clock("2026-02-28T09:15:20Z");
     let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T091500Z")));
-    assert_eq!(why(&tick), NotDueReason::Taken);
+    assert_eq!(why(&tick), NotDueReason::AlreadyStarted);
     // After a restart shortly after the scheduled time, the backup is still due if it has no plan yet.
     let mut early = clock("2026-02-28T09:15:20Z");
     let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T090000Z")));
@@ -126,7 +126,7 @@ fn missed_backups_are_counted_and_not_caught_up() {
     );
     // Another controller took the backups in between.
     let tick = clock.tick(&input("2026-02-28T11:20:00Z", Some("20260228T111500Z")));
-    assert_eq!((why(&tick), tick.missed), (NotDueReason::Taken, 0));
+    assert_eq!((why(&tick), tick.missed), (NotDueReason::AlreadyStarted, 0));
 }
 
 #[test]
@@ -147,10 +147,10 @@ fn scheduled_time_that_passes_during_a_running_backup_is_missed() {
 fn unreadable_store_starts_no_backup_and_counts_no_miss() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let mut unread = input("2026-02-28T09:15:00Z", None);
-    unread.taken = Observed::Unknown("no answer".to_owned());
+    unread.existing_backups = Observed::Unknown("no answer".to_owned());
     assert_eq!(
         why(&clock.tick(&unread)),
-        NotDueReason::Unread("no answer".to_owned())
+        NotDueReason::Unreadable("no answer".to_owned())
     );
     unread.now = at("2026-02-28T09:46:00Z");
     assert_eq!(clock.tick(&unread).missed, 0);
@@ -181,7 +181,7 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
     let tick = clock.tick(&input("2026-02-28T08:20:00Z", Some(newest)));
     assert_eq!(
         why(&tick),
-        NotDueReason::Backwards {
+        NotDueReason::NewestIsInFuture {
             newest: backup_id(newest)
         }
     );
@@ -199,7 +199,7 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
     assert_eq!(
         (why(&tick), tick.alarm),
         (
-            NotDueReason::Backwards {
+            NotDueReason::NewestIsInFuture {
                 newest: backup_id(newest)
             },
             None
@@ -224,7 +224,10 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
     assert!(matches!(ahead.alarm, Some(ClockError::Ahead { .. })));
     assert_eq!(ahead.missed, 96, "a day of them at most");
     let behind = clock.tick(&input("2026-02-28T09:15:00Z", Some("20270228T090000Z")));
-    assert!(matches!(why(&behind), NotDueReason::Backwards { .. }));
+    assert!(matches!(
+        why(&behind),
+        NotDueReason::NewestIsInFuture { .. }
+    ));
     assert!(matches!(behind.alarm, Some(ClockError::Behind { .. })));
     assert!(
         behind
@@ -242,11 +245,11 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
 fn the_id_of_an_aborted_scheduled_backup_is_not_reused() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let mut given_up = input("2026-02-28T09:15:10Z", Some("20260228T090000Z"));
-    given_up.taken = Observed::Known(ScheduledBackups {
+    given_up.existing_backups = Observed::Known(ScheduledBackups {
         newest: Some(backup_id("20260228T090000Z")),
-        given_up: [backup_id("20260228T091500Z"), backup_id("20990101T000000Z")].into(),
+        abandoned: [backup_id("20260228T091500Z"), backup_id("20990101T000000Z")].into(),
     });
-    assert_eq!(why(&clock.tick(&given_up)), NotDueReason::GivenUp);
+    assert_eq!(why(&clock.tick(&given_up)), NotDueReason::Abandoned);
     given_up.now = at("2026-02-28T09:17:00Z");
     assert_eq!(clock.tick(&given_up).missed, 1);
     given_up.now = at("2026-02-28T09:30:00Z");
@@ -278,7 +281,7 @@ fn a_scheduled_backup_is_repeated_once_in_the_first_half_of_its_interval() {
     // The repetition counts for its own interval only.
     let mut clock = clock("2026-02-28T09:00:00Z");
     let tick = clock.tick(&input("2026-02-28T09:17:00Z", Some(again)));
-    assert_eq!((why(&tick), tick.missed), (NotDueReason::Taken, 0));
+    assert_eq!((why(&tick), tick.missed), (NotDueReason::AlreadyStarted, 0));
     let tick = clock.tick(&input("2026-02-28T09:30:00Z", Some(again)));
     assert_eq!(due(&tick), Some(backup_id("20260228T093000Z")));
 }
@@ -286,7 +289,7 @@ fn a_scheduled_backup_is_repeated_once_in_the_first_half_of_its_interval() {
 #[test]
 fn manual_backup_never_takes_a_scheduled_id() {
     let interval = Interval::default();
-    let by_hand = |text| interval.by_hand(at(text));
+    let by_hand = |text| interval.manual_backup_id(at(text));
     assert_eq!(
         by_hand("2026-02-28T09:15:00Z"),
         backup_id("20260228T091501Z")
@@ -316,7 +319,7 @@ proptest! {
             }
             let input = ScheduleInput {
                 now: moment,
-                taken: known(newest),
+                existing_backups: known(newest),
                 hold: None,
             };
             match clock.tick(&input).verdict {
@@ -348,7 +351,7 @@ proptest! {
             let moment = Utc::from_unix(now).unwrap();
             let input = ScheduleInput {
                 now: moment,
-                taken: known(newest),
+                existing_backups: known(newest),
                 hold: None,
             };
             let tick = clock.tick(&input);
@@ -363,7 +366,7 @@ proptest! {
         let settled = interval.next(last).plus(Duration::from_secs(200));
         let input = ScheduleInput {
             now: settled,
-            taken: known(newest),
+            existing_backups: known(newest),
             hold: None,
         };
         missed += clock.tick(&input).missed;

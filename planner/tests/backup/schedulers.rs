@@ -27,7 +27,7 @@ fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
 fn nothing_displaces_a_scheduled_backup_and_a_repetition_yields_to_everything() {
     let not_due = DueBackup::NotYet {
         until: id(9).time(),
-        why: NotDueReason::Taken,
+        why: NotDueReason::AlreadyStarted,
     };
     let due = DueBackup::Due(id(1));
     for [is_due, requested, current, just_failed, held, unreadable] in combinations() {

@@ -165,16 +165,18 @@ fn is_valid(value: &Value) -> Result<(), Obstacle> {
 /// A manifest with every optional field set.
 fn full() -> BackupManifest {
     let mut manifest = manifest();
-    manifest.deleted.insert(name("old"), backup_id(SLOT));
-    manifest.origin = BackupOrigin::Hand;
-    manifest.asked = Some(Requester {
+    manifest
+        .deleted_collections
+        .insert(name("old"), backup_id(SLOT));
+    manifest.origin = BackupOrigin::Manual;
+    manifest.requester = Some(Requester {
         token: "word".into(),
         by: "on call".to_owned(),
     });
     let description = manifest.collections[0].description.as_mut().unwrap();
     description.sharding = Sharding::Custom;
-    description.keys = BTreeMap::from([
-        (ShardId(0), ShardKey::Word("Ω/..".to_owned())),
+    description.shard_keys = BTreeMap::from([
+        (ShardId(0), ShardKey::Text("Ω/..".to_owned())),
         (ShardId(1), ShardKey::Number(7)),
     ]);
     manifest.collections[1].complete = false;
@@ -196,17 +198,17 @@ fn all_lacks() -> Vec<Missing> {
     let (peer, why) = (PeerId(7), "a reason".to_owned());
     let states = [Some("Dead".to_owned()), None];
     let mut lacks = vec![
-        MissingReason::Unread(why.clone()),
+        MissingReason::Unreadable(why.clone()),
         MissingReason::Resharding,
         MissingReason::Changed,
-        MissingReason::Shards,
+        MissingReason::UnexpectedShards,
         MissingReason::NoSource,
         MissingReason::NotDelivered { peer },
         MissingReason::Failed {
             peer,
             why: why.clone(),
         },
-        MissingReason::Stray { peer, why },
+        MissingReason::ResultContradictsPlan { peer, why },
     ];
     for when in [
         CheckedWhen::Before,
@@ -222,15 +224,15 @@ fn all_lacks() -> Vec<Missing> {
     for lack in &lacks {
         // This exhaustive match breaks the build when a reason is added, so that it is added to the schema too.
         match lack {
-            MissingReason::Unread(_)
+            MissingReason::Unreadable(_)
             | MissingReason::Resharding
             | MissingReason::Changed
-            | MissingReason::Shards
+            | MissingReason::UnexpectedShards
             | MissingReason::NoSource
             | MissingReason::NotDelivered { .. }
             | MissingReason::Failed { .. }
             | MissingReason::NotActive { .. }
-            | MissingReason::Stray { .. } => {}
+            | MissingReason::ResultContradictsPlan { .. } => {}
         }
     }
     let mut missing: Vec<_> = lacks

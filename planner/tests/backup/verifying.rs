@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::backup::verify::capacity::largest_restorable_file;
 use planner::backup::verify::plan::{
-    ReadFailures, VerifiableBackup, VerifiableFile, Verification, VerificationAnswer,
-    VerificationOrder, VerificationPace, VerificationProgress, choose_verifier, due_verification,
-    last_by, verification_ages,
+    AssignmentProgress, ReadFailures, VerifiableBackup, VerifiableFile, Verification,
+    VerificationAssignment, VerificationPace, VerificationProgress, choose_verifier,
+    due_verification, last_run_per_task, verification_ages,
 };
-use planner::backup::verify::room::room;
-use planner::backup::verify::suspects::Suspects;
+use planner::backup::verify::suspects::SuspectBackups;
 use planner::backup::verify::test_restores::TestRestores;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -54,7 +54,7 @@ fn verification(level: VerificationLevel, time: &str, found: &[(u32, bool)]) -> 
     let checked = found.iter().map(|(shard, good)| CheckedFile {
         index: CollectionIndex(0),
         shard: ShardId(*shard),
-        wrong: (!good).then(|| "bad".to_owned()),
+        corruption: (!good).then(|| "bad".to_owned()),
     });
     VerificationRecord {
         format: 1,
@@ -272,7 +272,7 @@ fn view() -> ClusterView {
     let mut view = cluster();
     for peer in view.peers.values_mut() {
         peer.details.ready = true;
-        peer.details.verification.room = u64::MAX;
+        peer.details.verification.test_restore_capacity = u64::MAX;
     }
     view
 }
@@ -310,7 +310,7 @@ fn reads_stay_with_the_task_that_read_last() {
             ..verification(level, time, &[(0, true)])
         });
     }
-    let last = last_by(&[new], &reading(NEW).unwrap());
+    let last = last_run_per_task(&[new], &reading(NEW).unwrap());
     let choose = |view: &ClusterView, bytes, failed: Option<u64>| {
         let chosen = choose_verifier(view, bytes, RUNNING, &last, failed.map(PeerId));
         chosen.unwrap().0
@@ -321,21 +321,21 @@ fn reads_stay_with_the_task_that_read_last() {
         .unwrap()
         .details
         .verification
-        .room = 0;
+        .test_restore_capacity = 0;
     assert_eq!(choose(&view, None, None), 3);
     assert_eq!(choose(&view, Some(1000), None), 2, "a restore needs room");
     assert_eq!(choose(&view, None, Some(3)), 2);
-    view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true;
+    view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true;
     assert_eq!(choose(&view, None, Some(3)), 3, "no other task can");
 }
 
 #[test]
 fn busy_task_is_not_chosen() {
     let busy: &[fn(&mut ClusterView)] = &[
-        |view| view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true,
-        |view| view.peers.get_mut(&PeerId(2)).unwrap().leaving = true,
+        |view| view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true,
+        |view| view.peers.get_mut(&PeerId(2)).unwrap().draining = true,
         |view| {
-            view.service.orders.leaving = Some(DrainOrder {
+            view.service.orders.drain = Some(DrainOrder {
                 task: task(2),
                 peer: PeerId(2),
                 why: DrainReason::Surplus,
@@ -351,7 +351,7 @@ fn busy_task_is_not_chosen() {
                 .unwrap()
                 .details
                 .verification
-                .room = 999
+                .test_restore_capacity = 999
         },
         |view| {
             let shard = collection(view, "notes")
@@ -366,9 +366,9 @@ fn busy_task_is_not_chosen() {
                 shard: ShardId(0),
                 from: PeerId(1),
                 to: PeerId(2),
-                sync: true,
-                files: false,
-                stalled: Duration::ZERO,
+                keeps_source: true,
+                is_snapshot: false,
+                stalled_for: Duration::ZERO,
             });
         },
     ];
@@ -379,7 +379,11 @@ fn busy_task_is_not_chosen() {
     }
     let mut all = view();
     for peer in [2, 3] {
-        all.peers.get_mut(&PeerId(peer)).unwrap().details.ending = true;
+        all.peers
+            .get_mut(&PeerId(peer))
+            .unwrap()
+            .details
+            .is_stopping = true;
     }
     assert_eq!(
         chosen(&all),
@@ -399,13 +403,13 @@ fn only_one_verification_runs_at_a_time() {
         .unwrap()
         .details
         .verification
-        .answer = Some(VerificationAnswer {
-        order: VerificationOrder {
-            work: reading(OLD).unwrap(),
+        .response = Some(AssignmentProgress {
+        assignment: VerificationAssignment {
+            verification: reading(OLD).unwrap(),
             peer: PeerId(3),
             at: at(NOW),
         },
-        stands: VerificationProgress::Working,
+        progress: VerificationProgress::Working,
     });
     assert_eq!(chosen(&view), None);
     view.peers.get_mut(&PeerId(3)).unwrap().liveness = HUNG;
@@ -432,12 +436,20 @@ const GIB: u64 = 1 << 30;
 
 #[test]
 fn the_disk_alone_bounds_the_size_of_a_test_restore() {
-    assert_eq!(room(0, u64::MAX), 0);
-    assert_eq!(room(u64::MAX, GIB / 4), 0, "no Qdrant fits");
-    assert_eq!(room(GIB / 2, 100 * GIB), 0, "nothing but a Qdrant fits");
-    let fits = room(20 * GIB, 100 * GIB);
+    assert_eq!(largest_restorable_file(0, u64::MAX), 0);
+    assert_eq!(
+        largest_restorable_file(u64::MAX, GIB / 4),
+        0,
+        "no Qdrant fits"
+    );
+    assert_eq!(
+        largest_restorable_file(GIB / 2, 100 * GIB),
+        0,
+        "nothing but a Qdrant fits"
+    );
+    let fits = largest_restorable_file(20 * GIB, 100 * GIB);
     assert!(3 * fits <= 10 * GIB && fits > 3 * GIB, "{fits}");
-    assert!(room(2000 * GIB, GIB) > 300 * GIB);
+    assert!(largest_restorable_file(2000 * GIB, GIB) > 300 * GIB);
 }
 
 fn minutes(count: u64) -> Utc {
@@ -581,7 +593,7 @@ fn reads_move_when_the_task_is_unreachable_or_fails_twice_in_a_row() {
         (2, true, Some(2)),
     ] {
         failures.failed(PeerId(peer), unreachable);
-        assert_eq!(failures.avoided(), avoided.map(PeerId));
+        assert_eq!(failures.peers_to_avoid(), avoided.map(PeerId));
     }
 }
 
@@ -598,7 +610,7 @@ fn a_corrupt_backup_is_read_before_a_test_restore_and_a_sound_one_after() {
 #[test]
 fn a_new_leader_checks_old_doubted_packs_without_an_alarm() {
     let mut backups = verified_in_repository();
-    let suspects = &mut Suspects::default();
+    let suspects = &mut SuspectBackups::default();
     assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
     assert_eq!(suspects.alarm(&backups), None);
     for index in 0..2 {
@@ -633,21 +645,21 @@ fn fail_read(backup: &mut VerifiableBackup, time: &str) {
 
 /// The verification that is due after the leader has found the restic packs in `doubted` to be missing or corrupt.
 fn next_with(
-    suspects: &mut Suspects,
+    suspects: &mut SuspectBackups,
     doubted: &[&str],
     backups: &[VerifiableBackup],
 ) -> Option<Verification> {
     let doubted = doubted.iter().map(|pack| (*pack).to_owned()).collect();
     let listed = BTreeSet::from([backup_id(OLD), backup_id(NEW)]);
     suspects.observe(doubted, &listed, backups);
-    let (unread, none) = (suspects.unread(backups), BTreeSet::new());
+    let (unread, none) = (suspects.to_reread(backups), BTreeSet::new());
     due_verification(&pace(), backups, &unread, RUNNING, at(NOW), u64::MAX, &none)
 }
 
 #[test]
 fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
     let mut backups = verified_in_repository();
-    let suspects = &mut Suspects::default();
+    let suspects = &mut SuspectBackups::default();
     assert_eq!(next_with(suspects, &[], &backups), None);
     assert_eq!(suspects.alarm(&backups), None);
 
@@ -664,19 +676,23 @@ fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
             .unwrap()
             .contains("cannot be restored")
     );
-    assert!(backups[0].is_bad(RUNNING) && !backups[1].is_bad(RUNNING));
+    assert!(backups[0].is_corrupt(RUNNING) && !backups[1].is_corrupt(RUNNING));
 
     assert_eq!(next_with(suspects, &[], &backups), reading(OLD));
     read(&mut backups[0], "2026-02-28T11:59:00Z");
     assert_eq!(next_with(suspects, &[], &backups), None);
     assert_eq!(suspects.alarm(&backups), None);
-    assert!(verification_ages(&backups, RUNNING).bad.is_empty());
+    assert!(
+        verification_ages(&backups, RUNNING)
+            .corrupt_backups
+            .is_empty()
+    );
 }
 
 #[test]
 fn suspects_come_first_and_are_only_in_the_repository() {
     let [old, _] = verified_in_repository();
-    let due = |old| next_with(&mut Suspects::default(), &["a"], &[old, of(NEW)]);
+    let due = |old| next_with(&mut SuspectBackups::default(), &["a"], &[old, of(NEW)]);
     assert_eq!(due(old.clone()), reading(OLD));
     let archive = VerifiableBackup {
         repository: false,
@@ -688,10 +704,10 @@ fn suspects_come_first_and_are_only_in_the_repository() {
 #[test]
 fn a_backup_that_was_unreadable_when_the_pack_was_lost_is_suspect_too() {
     let backups = verified_in_repository();
-    let suspects = &mut Suspects::default();
+    let suspects = &mut SuspectBackups::default();
     next_with(suspects, &["a"], &backups[1..]);
     next_with(suspects, &["a"], &backups);
-    assert!(suspects.unread(&backups).contains(&backup_id(OLD)));
+    assert!(suspects.to_reread(&backups).contains(&backup_id(OLD)));
 }
 
 #[test]
@@ -720,12 +736,12 @@ fn a_read_overrules_the_record_of_a_clock_that_is_ahead() {
             true => VerificationLevel::L1,
             false => VerificationLevel::L0,
         };
-        let agrees = backup.is_bad(RUNNING) != good;
+        let agrees = backup.is_corrupt(RUNNING) != good;
         let mut record = verification(level, NOW, &[(0, good)]);
-        record.at = backup.time_for(&record, at(NOW));
+        record.at = backup.next_record_time(&record, at(NOW));
         assert_eq!(record.at == at(NOW), agrees);
         backup.verifications.push(record);
-        assert_eq!(backup.is_bad(RUNNING), !good);
+        assert_eq!(backup.is_corrupt(RUNNING), !good);
     }
 }
 
@@ -754,10 +770,10 @@ fn ages_report_the_newest_good_backup_and_time_per_level() {
     assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(NEW));
     assert_eq!(ages.newest[&VerificationLevel::L2], backup_id(OLD));
     assert_eq!(
-        ages.last[&VerificationLevel::L2],
+        ages.last_passed[&VerificationLevel::L2],
         at("2026-02-28T09:36:00Z")
     );
-    assert!(ages.bad.is_empty());
+    assert!(ages.corrupt_backups.is_empty());
     new.verifications.push(verification(
         VerificationLevel::L2,
         "2026-02-28T09:37:00Z",
@@ -765,10 +781,10 @@ fn ages_report_the_newest_good_backup_and_time_per_level() {
     ));
     let ages = verification_ages(&[old.clone(), new.clone()], RUNNING);
     assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(OLD));
-    assert_eq!(ages.bad, BTreeSet::from([backup_id(NEW)]));
+    assert_eq!(ages.corrupt_backups, BTreeSet::from([backup_id(NEW)]));
     // A failed test restore does not apply to another Qdrant version.
     let ages = verification_ages(&[old, new], "1.20.0");
-    assert!(ages.bad.is_empty());
+    assert!(ages.corrupt_backups.is_empty());
     assert_eq!(ages.newest.get(&VerificationLevel::L2), None);
 }
 
@@ -858,9 +874,9 @@ proptest! {
                     .flat_map(|p| p.checked.iter().map(move |c| (p, c)))
                     .filter(|(_, c)| c.shard == *shard)
                     .collect();
-                prop_assert!(found.iter().any(|(_, c)| c.wrong.is_none()), "it was read");
+                prop_assert!(found.iter().any(|(_, c)| c.corruption.is_none()), "it was read");
                 let binding = |p: &VerificationRecord| p.level < VerificationLevel::L2 || p.qdrant == RUNNING;
-                prop_assert!(!found.iter().any(|(p, c)| c.wrong.is_some() && binding(p)));
+                prop_assert!(!found.iter().any(|(p, c)| c.corruption.is_some() && binding(p)));
             }
             if !skip { break }
             tried.insert(work);

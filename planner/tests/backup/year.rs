@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::catalog::KnownBackup;
+use planner::backup::catalog::CatalogedBackup;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::backup::schedule::Interval;
 use planner::records::backup::ids::BackupId;
@@ -15,7 +15,7 @@ const SLOTS: usize = 35_040;
 /// A simulated store that applies retention after each new backup.
 struct Store {
     settings: RetentionSettings,
-    backups: BTreeMap<BackupId, KnownBackup>,
+    backups: BTreeMap<BackupId, CatalogedBackup>,
     made: Vec<String>,
     most: usize,
 }

@@ -5,23 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::decision::{Action, DiscardReason, Phase, QuarantineReason, Reason};
-use planner::destruction::{SoleVoter, may_end};
+use planner::destruction::{SoleVoter, may_record_clean_shutdown};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
-use planner::observation::{Child, Probe, ReadCleanShutdown, Store};
+use planner::observation::{ObservedCleanShutdown, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::backup::ids::{BackupId, CollectionIndex};
 use planner::records::backup::{
     BackupManifest, BackupOrigin, BackupScope, BackupSource, CollectionEntry,
 };
 use planner::records::{
-    ClaimMark, ClaimMode, CleanShutdown, ClusterIdentity, DataLabel, FORMAT, NodeState, Stage,
+    ClaimMode, CleanShutdown, ClusterIdentity, DataLabel, FORMAT, NodeState, OwnRecoveryClaim,
+    Stage,
 };
 use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard, Transfer};
 use planner::shutdown::final_backup::{
-    FinalBackupInput, FinalBackupWay, NoFinalBackup, all_here, decide_final_backup, is_tight,
+    FinalBackupInput, FinalBackupMode, NoFinalBackup, decide_final_backup,
+    ensure_all_replicas_local, is_likely_to_time_out,
 };
-use planner::shutdown::hand_over::{Collections, HandOverHopeless};
+use planner::shutdown::hand_over::{Collections, HandOverFailure};
 
 use crate::scene::{
     LOSS_TIMEOUT, SERVICE, Scene, abandoned, acts, alarmed, claims, confirmed, entry, formed, id,
@@ -51,8 +53,8 @@ fn end() -> CleanShutdown {
 fn final_backup() -> Scene {
     let mut scene = Scene::lost();
     scene.store().backups = Some(true);
-    scene.store().ended = Some(ReadCleanShutdown {
-        end: end(),
+    scene.store().clean_shutdown = Some(ObservedCleanShutdown {
+        record: end(),
         is_newest: true,
     });
     scene
@@ -62,9 +64,9 @@ fn final_backup() -> Scene {
 fn back() -> Scene {
     let mut scene = Scene::member();
     let label = scene.seen.disk.label.as_mut().unwrap();
-    label.ended = Some(backup());
-    scene.seen.disk.commit = Some(7);
-    scene.seen.child = Child::Stopped;
+    label.final_backup = Some(backup());
+    scene.seen.disk.commit_index = Some(7);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene
 }
 
@@ -89,12 +91,12 @@ fn after_a_clean_shutdown_the_final_backup_is_restored_without_the_loss_timeout(
 #[test]
 fn without_a_valid_clean_shutdown_the_loss_timeout_applies() {
     let cases: [(&str, fn(&mut Scene)); 10] = [
-        ("no final backup", |s| s.store().ended = None),
+        ("no final backup", |s| s.store().clean_shutdown = None),
         ("of another generation", |s| {
-            s.store().ended.as_mut().unwrap().end.generation = id(1, "other");
+            s.store().clean_shutdown.as_mut().unwrap().record.generation = id(1, "other");
         }),
         ("its backup is gone, or not the newest", |s| {
-            s.store().ended.as_mut().unwrap().is_newest = false;
+            s.store().clean_shutdown.as_mut().unwrap().is_newest = false;
         }),
         ("its only member still heartbeats", |s| {
             let still = record(9, NodeState::Member, Some(id(1, "one")));
@@ -147,7 +149,7 @@ fn a_joiner_that_came_too_late_starts_over() {
     assert!(!matches!(decision.action, Action::Discard(_)));
     let mut silent = final_backup().disk(Stage::Joining, &formed(1, "one"));
     silent.seen.disk.joined = false;
-    silent.store().ended = None;
+    silent.store().clean_shutdown = None;
     waits(&silent.rounds(SETTLED), "is reachable (no activity");
 }
 
@@ -160,7 +162,13 @@ fn heartbeat_records_of_earlier_generations_do_not_block_the_restore() {
         ..formed(2, "two")
     };
     scene.record_formed(&before);
-    scene.store().ended.as_mut().unwrap().end.generation = id(2, "two");
+    scene
+        .store()
+        .clean_shutdown
+        .as_mut()
+        .unwrap()
+        .record
+        .generation = id(2, "two");
     let killed = record(8, NodeState::Member, Some(id(1, "one")));
     scene.store().members.insert(task(8), killed);
     assert!(claims(&scene.rounds(SETTLED)));
@@ -201,16 +209,21 @@ fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     let mut claim = entry("two", None);
     claim.claim.mode = ClaimMode::Restore;
     scene.store().generations.insert(2, claim);
-    scene.seen.child = running(qdrant(None));
-    scene.qdrant().leads = true;
+    scene.seen.qdrant_process = running(qdrant(None));
+    scene.qdrant().is_leader = true;
     let decision = scene.rounds(SETTLED);
-    acts(&decision, &Action::Form);
+    acts(&decision, &Action::FormGeneration);
     let back = report(9, NodeState::HoldsData, Some(id(1, "one")));
     scene.at(9, probe(back, None));
     let decision = scene.round();
-    assert_ne!(decision.action, Action::Form, "{}", decision.reason);
+    assert_ne!(
+        decision.action,
+        Action::FormGeneration,
+        "{}",
+        decision.reason
+    );
     scene.at(9, confirmed(9, formed(1, "one")));
-    assert_ne!(scene.round().action, Action::Form);
+    assert_ne!(scene.round().action, Action::FormGeneration);
     // A member of a later generation overrides the claim.
     scene.at(9, confirmed(9, formed(3, "three")));
     assert!(matches!(scene.round().action, Action::Abandon { .. }));
@@ -230,8 +243,8 @@ fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
     let decision = scene.rounds(SETTLED);
     acts(&decision, &claim);
     assert_eq!(decision.state, NodeState::HoldsData);
-    scene.seen.child = running(qdrant(Some(formed(1, "one"))));
-    acts(&scene.round(), &Action::Kill);
+    scene.seen.qdrant_process = running(qdrant(Some(formed(1, "one"))));
+    acts(&scene.round(), &Action::KillQdrant);
 
     // Qdrant never starts in the old generation, whatever the state of the store.
     let cases: [(&str, fn(&mut Scene)); 5] = [
@@ -266,21 +279,21 @@ fn a_shut_down_disk_first_recreates_its_generation_in_a_wiped_store() {
         ..Store::default()
     });
     let decision = scene.rounds(2);
-    acts(&decision, &Action::Recreate(formed(1, "one")));
+    acts(&decision, &Action::RecreateRecords(formed(1, "one")));
 }
 
 #[test]
 fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     let mut scene = back();
     let label = scene.seen.disk.label.as_mut().unwrap();
-    label.recovery_claim = Some(ClaimMark {
+    label.recovery_claim = Some(OwnRecoveryClaim {
         claim: id(2, "ours"),
         previous: id(1, "one"),
         survivors: [(PeerId(1), task(1))].into(),
         missing: BTreeSet::new(),
-        commit: 7,
-        begun: false,
-        behind: BTreeSet::new(),
+        commit_index: 7,
+        raft_was_reset: false,
+        stale_peers: BTreeSet::new(),
     });
     let mut open = entry("ours", None);
     open.claim.mode = ClaimMode::QuorumRecovery;
@@ -322,8 +335,8 @@ fn manifest() -> BackupManifest {
     BackupManifest {
         format: 1,
         backup: backup(),
-        origin: BackupOrigin::Stop,
-        asked: None,
+        origin: BackupOrigin::Final,
+        requester: None,
         scope: BackupScope::All,
         source: BackupSource {
             cluster: "store".into(),
@@ -342,7 +355,7 @@ fn manifest() -> BackupManifest {
             description: None,
             files: Vec::new(),
         }],
-        deleted: BTreeMap::new(),
+        deleted_collections: BTreeMap::new(),
     }
 }
 
@@ -359,7 +372,7 @@ impl Last {
     }
 
     fn word(&self) -> Result<CleanShutdown, planner::destruction::Refused> {
-        may_end(
+        may_record_clean_shutdown(
             &self.scene.seen.disk,
             self.runs,
             &self.scene.seen.store,
@@ -377,8 +390,8 @@ fn last() -> Last {
         alone: SoleVoter {
             peer: PeerId(1),
             peers: [PeerId(1)].into(),
-            leads: true,
-            commits: true,
+            is_leader: true,
+            can_commit: true,
         },
         manifest: manifest(),
     }
@@ -397,7 +410,7 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
         ("no data label", |l| l.scene.seen.disk.label = None),
         ("not a full member", |l| l.label().stage = Stage::Joining),
         ("not a full member", |l| {
-            l.label().held = Some(planner::records::HoldMark {
+            l.label().stopped_for_claim = Some(planner::records::StoppedForClaim {
                 task: task(2),
                 claim: id(2, "two"),
             });
@@ -407,10 +420,10 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
         ("lists other peers", |l| {
             let _ = l.alone.peers.insert(PeerId(2));
         }),
-        ("only voter", |l| l.alone.leads = false),
-        ("only voter", |l| l.alone.commits = false),
+        ("only voter", |l| l.alone.is_leader = false),
+        ("only voter", |l| l.alone.can_commit = false),
         ("not the final one", |l| {
-            l.manifest.origin = BackupOrigin::Clock
+            l.manifest.origin = BackupOrigin::Scheduled
         }),
         ("not the final one", |l| {
             l.manifest.scope = BackupScope::One(CollectionName("points".to_owned()));
@@ -461,7 +474,7 @@ fn copies(at: &[u64]) -> Collections {
         replicas: at.iter().map(copy).collect(),
     };
     let collection = Collection {
-        factor: 1,
+        replication_factor: 1,
         shards: [(ShardId(0), shard)].into(),
         transfers: Vec::new(),
         busy_with: None,
@@ -473,7 +486,7 @@ fn copies(at: &[u64]) -> Collections {
 struct Ending {
     backups: bool,
     paused: bool,
-    futile: HandOverHopeless,
+    futile: HandOverFailure,
     scene: Scene,
     collections: Collections,
     left: Duration,
@@ -483,7 +496,7 @@ fn ending() -> Ending {
     Ending {
         backups: true,
         paused: false,
-        futile: HandOverHopeless::Alone,
+        futile: HandOverFailure::Alone,
         scene: Scene::member(),
         collections: copies(&[1]),
         left: Duration::from_secs(18),
@@ -493,66 +506,66 @@ fn ending() -> Ending {
 /// A cluster of one whose Qdrant is not running.
 fn crashed_alone(ending: &mut Ending) {
     let seen = &mut ending.scene.seen;
-    ending.futile = HandOverHopeless::NoPeer;
-    seen.child = Child::Stopped;
+    ending.futile = HandOverFailure::NoPeer;
+    seen.qdrant_process = QdrantProcess::Stopped;
     seen.disk.collections = true;
     seen.disk.voters = BTreeSet::from([PeerId(1)]);
 }
 
 impl Ending {
-    fn wanted(&self) -> Result<FinalBackupWay, NoFinalBackup> {
+    fn wanted(&self) -> Result<FinalBackupMode, NoFinalBackup> {
         decide_final_backup(FinalBackupInput {
             backups: self.backups,
             paused: self.paused,
-            futile: &self.futile,
-            seen: &self.scene.seen,
+            hand_over_failure: &self.futile,
+            observation: &self.scene.seen,
             collections: &self.collections,
-            left: self.left,
+            time_left: self.left,
         })
     }
 }
 
 #[test]
 fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
-    assert_eq!(ending().wanted(), Ok(FinalBackupWay::Alone));
+    assert_eq!(ending().wanted(), Ok(FinalBackupMode::Alone));
     for futile in [
-        HandOverHopeless::NobodyAnswers,
-        HandOverHopeless::OnlyCopies(BTreeSet::new()),
+        HandOverFailure::NoPeerReachable,
+        HandOverFailure::OnlyReplicas(BTreeSet::new()),
     ] {
         let mut ending = ending();
         ending.futile = futile;
-        assert_eq!(ending.wanted(), Ok(FinalBackupWay::Alone));
+        assert_eq!(ending.wanted(), Ok(FinalBackupMode::Alone));
     }
     // A failed read of the collections does not prevent the final backup: they are read again once Qdrant is isolated.
     let mut unread = ending();
     unread.collections = unknown();
-    assert_eq!(unread.wanted(), Ok(FinalBackupWay::Alone));
+    assert_eq!(unread.wanted(), Ok(FinalBackupMode::Alone));
     let cases: [(fn(&mut Ending), fn(&NoFinalBackup) -> bool); 19] = [
         (
-            |e| e.futile = HandOverHopeless::NoPeer,
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |e| e.futile = HandOverFailure::NoPeer,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
-                e.futile = HandOverHopeless::Held;
+                e.futile = HandOverFailure::ControllerPaused;
                 e.scene.seen.disk.voters = [1, 2, 3].map(PeerId).into();
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
-                e.futile = HandOverHopeless::NoConsensus;
+                e.futile = HandOverFailure::NoConsensus;
                 e.scene.seen.disk.voters = [1, 2, 3].map(PeerId).into();
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| e.scene.seen.disk.label = None,
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
-            |e| e.scene.seen.child = Child::Stopped,
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |e| e.scene.seen.qdrant_process = QdrantProcess::Stopped,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         // Qdrant is not running, and no other node has its data.
         (crashed_alone, |w| {
@@ -563,36 +576,36 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
                 crashed_alone(e);
                 e.scene.seen.disk.voters.insert(PeerId(2));
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
                 crashed_alone(e);
                 e.scene.seen.disk.collections = false;
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
                 crashed_alone(e);
                 e.scene.seen.disk.label.as_mut().unwrap().restore = true;
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         // No backup is needed after a clean shutdown, because the final backup already has the data.
         (
             |e| {
                 crashed_alone(e);
-                e.scene.seen.disk.label.as_mut().unwrap().ended = Some(backup());
+                e.scene.seen.disk.label.as_mut().unwrap().final_backup = Some(backup());
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
                 crashed_alone(e);
                 e.backups = false;
             },
-            |w| *w == NoFinalBackup::NotTheEnd,
+            |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (|e| e.backups = false, |w| *w == NoFinalBackup::Off),
         (
@@ -605,10 +618,10 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ),
         (
             |e| {
-                e.futile = HandOverHopeless::NobodyAnswers;
+                e.futile = HandOverFailure::NoPeerReachable;
                 e.collections = unknown();
             },
-            |w| matches!(w, NoFinalBackup::Unread(_)) && w.is_a_loss(),
+            |w| matches!(w, NoFinalBackup::Unreadable(_)) && w.is_a_loss(),
         ),
         (
             |e| e.collections = Observed::Known([].into()),
@@ -616,11 +629,11 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ),
         (
             |e| e.collections = copies(&[1, 2]),
-            |w| matches!(w, NoFinalBackup::Elsewhere(_, PeerId(2))),
+            |w| matches!(w, NoFinalBackup::ReplicasElsewhere(_, PeerId(2))),
         ),
         (
             |e| e.collections = copies(&[2]),
-            |w| matches!(w, NoFinalBackup::Elsewhere(_, PeerId(2))),
+            |w| matches!(w, NoFinalBackup::ReplicasElsewhere(_, PeerId(2))),
         ),
         (
             |e| e.left = Duration::ZERO,
@@ -639,7 +652,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
 fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
     let together = |here: Collections| {
         let mut ending = ending();
-        ending.futile = HandOverHopeless::AllEnd;
+        ending.futile = HandOverFailure::AllStopping;
         ending.collections = here;
         ending
     };
@@ -651,22 +664,22 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
         copies(&[2]),
         unknown(),
     ] {
-        assert_eq!(together(here).wanted(), Ok(FinalBackupWay::Together));
+        assert_eq!(together(here).wanted(), Ok(FinalBackupMode::Together));
     }
     let none = together(Observed::Known([].into()));
     assert_eq!(none.wanted(), Err(NoFinalBackup::Empty));
     // The other peers keep running, or their state is unknown.
     for futile in [
-        HandOverHopeless::NobodyAnswers,
-        HandOverHopeless::OnlyCopies(BTreeSet::new()),
-        HandOverHopeless::Alone,
+        HandOverFailure::NoPeerReachable,
+        HandOverFailure::OnlyReplicas(BTreeSet::new()),
+        HandOverFailure::Alone,
     ] {
         let mut ending = together(copies(&[1, 2]));
         ending.futile = futile;
         let elsewhere = ending.wanted();
         assert!(matches!(
             elsewhere,
-            Err(NoFinalBackup::Elsewhere(_, PeerId(2)))
+            Err(NoFinalBackup::ReplicasElsewhere(_, PeerId(2)))
         ));
     }
     let refusals: [(fn(&mut Ending), NoFinalBackup); 4] = [
@@ -688,10 +701,10 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
 #[test]
 fn collections_not_moved_in_time_are_backed_up_although_other_nodes_continue() {
     for futile in [
-        HandOverHopeless::TooSlow,
-        HandOverHopeless::Held,
-        HandOverHopeless::NoConsensus,
-        HandOverHopeless::NobodyAnswers,
+        HandOverFailure::TooSlow,
+        HandOverFailure::ControllerPaused,
+        HandOverFailure::NoConsensus,
+        HandOverFailure::NoPeerReachable,
     ] {
         let mut ending = ending();
         ending.futile = futile;
@@ -705,7 +718,7 @@ fn collections_not_moved_in_time_are_backed_up_although_other_nodes_continue() {
                 .into_values()
                 .map(|collection| ("moved".into(), collection)),
         );
-        assert_eq!(ending.wanted(), Ok(FinalBackupWay::Unmoved));
+        assert_eq!(ending.wanted(), Ok(FinalBackupMode::AloneBesideRunningPeer));
         ending.collections = copies(&[1, 2]);
         assert!(
             ending.wanted().is_err(),
@@ -726,26 +739,26 @@ fn a_shard_being_transferred_does_not_count_as_only_local() {
                 shard: ShardId(0),
                 from: PeerId(1),
                 to: PeerId(2),
-                sync: false,
-                files: false,
-                stalled: Duration::ZERO,
+                keeps_source: false,
+                is_snapshot: false,
+                stalled_for: Duration::ZERO,
             });
         }
     }
-    let refused = all_here(&there, PeerId(1));
+    let refused = ensure_all_replicas_local(&there, PeerId(1));
     assert!(matches!(
         refused,
-        Err(NoFinalBackup::Elsewhere(_, PeerId(2)))
+        Err(NoFinalBackup::ReplicasElsewhere(_, PeerId(2)))
     ));
 }
 
 #[test]
 fn time_is_tight_when_the_latest_backup_took_most_of_it() {
     let s = Duration::from_secs;
-    assert!(!is_tight(s(14), s(18)));
-    assert!(is_tight(s(15), s(18)));
-    assert!(is_tight(s(1), s(0)));
-    assert!(is_tight(Duration::MAX, s(18)));
+    assert!(!is_likely_to_time_out(s(14), s(18)));
+    assert!(is_likely_to_time_out(s(15), s(18)));
+    assert!(is_likely_to_time_out(s(1), s(0)));
+    assert!(is_likely_to_time_out(Duration::MAX, s(18)));
 }
 
 #[test]

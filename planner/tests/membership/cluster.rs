@@ -6,9 +6,11 @@ use planner::decision::{
     Action, Alarm, Decision, DiscardReason, NotReady, Phase, QuarantineReason, Reason,
 };
 use planner::ids::PeerId;
-use planner::observation::{Child, Dns, Probe, Store};
+use planner::observation::{Dns, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders, FORMAT, Grant, GrantKind, NodeState};
+use planner::records::{
+    Admission, AdmissionKind, ClusterIdentity, ControllerOrders, FORMAT, NodeState,
+};
 
 use crate::scene::{
     LOSS_TIMEOUT, Scene, abandoned, acts, alarmed, confirmed, entry, formed, id, probe, qdrant,
@@ -17,7 +19,7 @@ use crate::scene::{
 
 fn complete() -> ClusterIdentity {
     ClusterIdentity {
-        complete: true,
+        reached_initial_size: true,
         ..formed(1, "one")
     }
 }
@@ -46,11 +48,11 @@ fn ready_member() -> Scene {
     scene
 }
 
-fn granted(grant: &Grant) -> Observed<ControllerOrders> {
+fn granted(grant: &Admission) -> Observed<ControllerOrders> {
     Observed::Known(ControllerOrders {
         format: FORMAT,
-        grant: Some(grant.clone()),
-        leaving: None,
+        admission: Some(grant.clone()),
+        drain: None,
     })
 }
 
@@ -59,7 +61,7 @@ fn no_task_is_ready_before_the_cluster_reaches_its_initial_size() {
     let mut scene = with_two_members(Scene::member());
     let forming = NotReady::Forming {
         members: 3,
-        wanted: 3,
+        desired: 3,
     };
     assert_eq!(scene.round().ready, Err(forming.clone()));
     scene.qdrant().cluster_identity = unknown();
@@ -79,24 +81,24 @@ fn a_later_task_needs_permission_to_serve_and_then_stays_ready() {
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
     assert_eq!(scene.round().ready, Err(NotReady::NotAdmitted(None)));
     for (kind, task) in [
-        (GrantKind::Join, task(1)),
-        (GrantKind::Serve, task(2)),
-        (GrantKind::Quarantine, task(1)),
+        (AdmissionKind::Join, task(1)),
+        (AdmissionKind::Serve, task(2)),
+        (AdmissionKind::Quarantine, task(1)),
     ] {
-        let other = Grant { kind, task };
+        let other = Admission { kind, task };
         scene.qdrant().orders = granted(&other);
         let waits = NotReady::NotAdmitted(Some(other));
         assert_eq!(scene.round().ready, Err(waits));
     }
-    let (kind, task) = (GrantKind::Serve, task(1));
-    scene.qdrant().orders = granted(&Grant { kind, task });
+    let (kind, task) = (AdmissionKind::Serve, task(1));
+    scene.qdrant().orders = granted(&Admission { kind, task });
     assert_eq!(scene.round().ready, Ok(()));
     scene.qdrant().orders = unknown();
     assert_eq!(scene.round().ready, Ok(()), "for the life of the task");
     // The container restarts in place and keeps its disk.
     let mut again = Scene::member();
     again.qdrant().cluster_identity = Observed::Known(Some(complete()));
-    again.seen.disk.served = true;
+    again.seen.disk.was_ready = true;
     assert_eq!(again.round().ready, Ok(()));
 }
 
@@ -116,19 +118,19 @@ fn a_learner_and_a_qdrant_that_is_not_ready_get_no_traffic() {
 fn a_hung_task_is_unready_only_while_the_leader_confirms_that_no_data_is_at_risk() {
     let mut scene = ready_member();
     assert_eq!(scene.round().ready, Ok(()));
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     assert_eq!(scene.round().ready, Ok(()));
     let says = |scene: &mut Scene, unready: Option<u8>, leads: bool| {
         let mut report = report(2, NodeState::Member, Some(complete().generation));
-        report.leads = leads;
-        report.details.unready = unready.map(task);
+        report.is_leader = leads;
+        report.details.task_allowed_unready = unready.map(task);
         scene.at(2, probe(report, Some(complete())));
         scene.round().ready
     };
     assert_eq!(says(&mut scene, Some(3), true), Ok(()));
     assert_eq!(says(&mut scene, Some(1), false), Ok(()));
-    assert_eq!(says(&mut scene, Some(1), true), Err(NotReady::Hangs));
-    scene.seen.child = running(qdrant(Some(complete())));
+    assert_eq!(says(&mut scene, Some(1), true), Err(NotReady::QdrantHung));
+    scene.seen.qdrant_process = running(qdrant(Some(complete())));
     assert_eq!(scene.round().ready, Ok(()));
 }
 
@@ -136,7 +138,7 @@ fn a_hung_task_is_unready_only_while_the_leader_confirms_that_no_data_is_at_risk
 fn readiness_survives_restarts_and_fencing_while_the_disk_holds_data() {
     let mut scene = ready_member();
     assert_eq!(scene.round().ready, Ok(()));
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(scene.round().ready, Ok(()));
     scene.record_formed(&formed(2, "two"));
     let decision = scene.round();
@@ -153,13 +155,13 @@ fn readiness_survives_restarts_and_fencing_while_the_disk_holds_data() {
 #[test]
 fn a_task_that_starts_over_empty_must_be_admitted_again() {
     let mut scene = ready_member();
-    scene.seen.disk.served = true;
+    scene.seen.disk.was_ready = true;
     assert_eq!(scene.round().ready, Ok(()));
     scene.record_formed(&formed(2, "two"));
     scene.round();
     // The disk held no collections and was wiped, but its `served` marker remains.
     scene.seen.disk = planner::observation::Disk {
-        served: true,
+        was_ready: true,
         ..planner::observation::Disk::EMPTY
     };
     assert!(scene.round().ready.is_err());
@@ -167,10 +169,10 @@ fn a_task_that_starts_over_empty_must_be_admitted_again() {
     let mut again = Scene::member();
     again.qdrant().cluster_identity = Observed::Known(Some(complete()));
     (scene.seen, scene.settings) = (again.seen, again.settings);
-    scene.seen.disk.served = true;
+    scene.seen.disk.was_ready = true;
     assert_eq!(scene.round().ready, Err(NotReady::NotAdmitted(None)));
-    let (kind, task) = (GrantKind::Serve, task(1));
-    scene.qdrant().orders = granted(&Grant { kind, task });
+    let (kind, task) = (AdmissionKind::Serve, task(1));
+    scene.qdrant().orders = granted(&Admission { kind, task });
     assert_eq!(scene.round().ready, Ok(()));
     scene.qdrant().orders = unknown();
     assert_eq!(scene.round().ready, Ok(()));
@@ -178,11 +180,11 @@ fn a_task_that_starts_over_empty_must_be_admitted_again() {
 
 #[test]
 fn only_the_leader_publishes_and_marks_complete_only_with_enough_members() {
-    let publish = |formed| Action::Publish(formed);
+    let publish = |formed| Action::PublishIdentity(formed);
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(None);
     waits(&scene.round(), "in the cluster");
-    scene.qdrant().leads = true;
+    scene.qdrant().is_leader = true;
     acts(&scene.round(), &publish(formed(1, "one")));
     scene.qdrant().cluster_identity = unknown();
     waits(&scene.round(), "in the cluster");
@@ -190,9 +192,9 @@ fn only_the_leader_publishes_and_marks_complete_only_with_enough_members() {
     waits(&scene.round(), "in the cluster");
     let mut scene = with_two_members(scene);
     acts(&scene.round(), &publish(complete()));
-    scene.qdrant().leads = false;
+    scene.qdrant().is_leader = false;
     waits(&scene.round(), "in the cluster");
-    scene.qdrant().leads = true;
+    scene.qdrant().is_leader = true;
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
     waits(&scene.round(), "in the cluster");
 }
@@ -202,7 +204,7 @@ fn members_recreate_records_that_the_store_lost() {
     let mut scene = Scene::member();
     let known = scene.seen.store.clone();
     scene.store().generations.clear();
-    let expected = Action::Recreate(formed(1, "one"));
+    let expected = Action::RecreateRecords(formed(1, "one"));
     acts(&scene.round(), &expected);
     scene.store().identity = None;
     acts(&scene.round(), &expected);
@@ -234,23 +236,29 @@ fn a_member_abandons_a_competing_claim_only_while_it_has_a_quorum() {
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.round();
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
-    assert!(matches!(decision.reason, Reason::WeLive(_, 2)));
+    assert!(matches!(
+        decision.reason,
+        Reason::OwnGenerationRunning(_, 2)
+    ));
     let mut leaderless = scene.clone();
     leaderless.qdrant().has_leader = false;
     acts(&leaderless.round(), &Action::Wait);
     let mut stuck = scene;
-    stuck.qdrant().commits = Some(false);
+    stuck.qdrant().can_commit = Some(false);
     acts(&stuck.round(), &Action::Wait);
 }
 
 /// Asserts that Qdrant is killed first, and that the disk is then quarantined, or wiped if it has no collections.
 #[track_caller]
 fn fenced_and_freed(mut scene: Scene) {
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Running(unknown());
-    acts(&scene.round(), &Action::Kill);
-    for rest in [Child::Stopped, Child::Backoff("back-off".to_owned())] {
-        scene.seen.child = rest;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
+    acts(&scene.round(), &Action::KillQdrant);
+    for rest in [
+        QdrantProcess::Stopped,
+        QdrantProcess::Backoff("back-off".to_owned()),
+    ] {
+        scene.seen.qdrant_process = rest;
         let newer = id(2, "two");
         acts(
             &scene.round(),
@@ -294,15 +302,15 @@ fn fenced_and_kept(mut scene: Scene) {
         let mut scene = scene.clone();
         scene.seen.disk.collections = collections;
         let decision = scene.round();
-        acts(&decision, &Action::Kill);
+        acts(&decision, &Action::KillQdrant);
         assert!(alarmed(&decision, |a| matches!(a, Alarm::BrokenChain(_))));
-        scene.seen.child = Child::Stopped;
+        scene.seen.qdrant_process = QdrantProcess::Stopped;
         let decision = scene.rounds(50);
         acts(&decision, &Action::Wait);
         assert_eq!(decision.phase, Phase::Fenced);
         assert_eq!(decision.state, NodeState::HoldsData);
     }
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::Wait);
 }
 
@@ -360,8 +368,8 @@ fn a_chain_of_several_generations_is_followed() {
         ..formed(3, "one")
     });
     scene.record_formed(&formed(4, "two"));
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let newer = id(4, "two");
     acts(
         &scene.round(),
@@ -388,9 +396,9 @@ fn a_generation_of_another_store_does_not_end_ours() {
 /// Asserts that Qdrant is killed immediately, and that the disk is kept if it has data and wiped if it has none.
 #[track_caller]
 fn removed(scene: &mut Scene, decision: &Decision) {
-    acts(decision, &Action::Kill);
+    acts(decision, &Action::KillQdrant);
     assert!(matches!(decision.reason, Reason::Removed(_)));
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::Wait);
     assert!(alarmed(&decision, |a| *a == Alarm::RemovedWithData));
@@ -404,11 +412,11 @@ fn a_stopped_consensus_is_killed_at_once() {
     scene.rounds(3);
     scene.qdrant().consensus_stopped = true;
     let decision = scene.round();
-    acts(&decision, &Action::Kill);
+    acts(&decision, &Action::KillQdrant);
     assert_eq!(decision.reason, Reason::ConsensusStopped);
     // The removal is detected once a majority of the members reports it.
     unlist_us(&mut scene);
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.rounds(3);
     acts(&decision, &Action::Wait);
     assert!(alarmed(&decision, |a| *a == Alarm::RemovedWithData));
@@ -455,14 +463,14 @@ fn a_new_peer_gets_a_grace_period_of_two_gaps_to_be_listed() {
         unlist_us(&mut scene);
         scene.round();
         assert_eq!(scene.rounds(6).phase, Phase::Member, "{alone_first}");
-        acts(&scene.rounds(2), &Action::Kill);
+        acts(&scene.rounds(2), &Action::KillQdrant);
     }
 }
 
 #[test]
 fn data_starts_with_one_witness_and_waits_without_any() {
     let mut scene = Scene::member();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let mut no_dns = scene.clone();
     no_dns.dns_fails();
     acts(&no_dns.round(), &Action::StartMember);
@@ -510,7 +518,7 @@ fn an_iteration_delayed_by_a_slow_store_does_not_count_as_a_pause() {
 #[test]
 fn a_member_that_was_also_paused_is_not_a_witness() {
     let mut scene = Scene::member();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.forget_store();
     scene.dns_fails();
     let mut also_slept = confirmed(2, formed(1, "one"));
@@ -534,8 +542,8 @@ fn after_a_long_pause_a_running_qdrant_is_killed_without_a_witness() {
     scene.after(LOSS_TIMEOUT / 2);
     assert_eq!(scene.round().phase, Phase::Member, "a short pause");
     let decision = scene.after(LOSS_TIMEOUT / 2 + Duration::from_secs(1));
-    acts(&decision, &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&decision, &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     waits(&scene.round(), "cannot confirm that the local data");
     scene.seen.store = Scene::member().seen.store;
     acts(&scene.round(), &Action::StartMember);
@@ -546,6 +554,6 @@ fn a_formed_record_of_another_disk_is_not_served() {
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "uno")));
     let decision = scene.round();
-    acts(&decision, &Action::Kill);
+    acts(&decision, &Action::KillQdrant);
     assert!(alarmed(&decision, |a| matches!(a, Alarm::BrokenChain(_))));
 }

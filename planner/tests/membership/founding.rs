@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase, Reason};
-use planner::observation::{Child, Disk, Dns, Probe};
+use planner::observation::{Disk, Dns, Probe, QdrantProcess};
 use planner::records::{ClaimMode, ClaimOutcome, NodeState, Stage};
 
 use crate::scene::{
@@ -14,7 +14,7 @@ use crate::scene::{
 const FIRST: Action = Action::Claim {
     number: 1,
     previous: None,
-    mode: ClaimMode::Found,
+    mode: ClaimMode::Bootstrap,
 };
 
 #[test]
@@ -65,7 +65,7 @@ fn samples_of_a_large_service_settle() {
 #[test]
 fn a_dns_name_that_does_not_exist_yet_must_settle() {
     let mut scene = Scene::empty();
-    scene.seen.dns = Dns::Arrived([].into());
+    scene.seen.dns = Dns::Resolved([].into());
     let rounds = SETTLE.as_secs() / 5;
     waits(&scene.rounds(rounds), "no complete DNS response");
     acts(&scene.round(), &FIRST);
@@ -76,7 +76,7 @@ fn the_time_before_the_first_dns_response_does_not_count() {
     let mut scene = Scene::empty();
     scene.dns_fails();
     scene.round();
-    scene.seen.dns = Dns::Arrived([].into());
+    scene.seen.dns = Dns::Resolved([].into());
     scene.after(SETTLE);
     scene.after(Duration::from_secs(1));
     waits(
@@ -88,10 +88,10 @@ fn the_time_before_the_first_dns_response_does_not_count() {
 #[test]
 fn a_new_address_restarts_the_dns_settle_time() {
     let mut scene = Scene::empty();
-    scene.seen.dns = Dns::Arrived([].into());
+    scene.seen.dns = Dns::Resolved([].into());
     scene.rounds(6);
     scene.neighbour(2);
-    scene.seen.dns = Dns::Arrived([address(2)].into());
+    scene.seen.dns = Dns::Resolved([address(2)].into());
     waits(&scene.rounds(6), "no complete DNS response");
     acts(&scene.round(), &FIRST);
 }
@@ -207,7 +207,7 @@ fn members_of_a_cluster_in_a_store_that_lost_its_records_are_waited_for() {
 fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
     let mut scene = Scene::claimant();
     scene.dns_fails();
-    scene.seen.child = Child::Backoff("it ended".to_owned());
+    scene.seen.qdrant_process = QdrantProcess::Backoff("it ended".to_owned());
     let decision = scene.wait(LOSS_TIMEOUT);
     waits(&decision, "waiting for DNS to settle");
     assert!(decision.renew_lease);
@@ -217,16 +217,22 @@ fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
         "{}",
         decision.reason
     );
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::FoundingFails(_))));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::BootstrapFails(_)
+    )));
     // The claim is abandoned, the disk is empty again, and DNS has recovered.
     scene.seen.disk = Disk::EMPTY;
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let there = entry("one", Some(abandoned()));
     scene.store().generations.insert(1, there);
     scene.listed([]);
     let decision = scene.rounds(5);
     waits(&decision, "letting other tasks try first");
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::FoundingFails(_))));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::BootstrapFails(_)
+    )));
     assert!(claims(&scene.wait(CLAIM_TIMEOUT)));
 }
 
@@ -249,7 +255,10 @@ fn a_long_wait_always_raises_an_alarm() {
     scene.dns_fails();
     assert!(scene.wait(LOSS_TIMEOUT * 3 - ROUND * 2).alarms.is_empty());
     let decision = scene.rounds(3);
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::Adrift { .. })));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::NotAMember { .. }
+    )));
     scene.listed([]);
     assert!(
         claims(&scene.rounds(3)),
@@ -272,7 +281,7 @@ fn abandoned_claims_do_not_change_what_is_allowed() {
     let next = Action::Claim {
         number: 3,
         previous: None,
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
     };
     acts(&scene.rounds(3), &next);
 }
@@ -297,25 +306,25 @@ fn unlabelled_data_blocks_the_task_and_is_left_untouched() {
 fn a_claim_is_started_then_led_then_formed_then_settled() {
     let mut scene = Scene::claimant();
     let decision = scene.rounds(3);
-    acts(&decision, &Action::StartFounder);
+    acts(&decision, &Action::StartBootstrap);
     assert!(decision.renew_lease && decision.ready.is_err());
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     waits(&scene.round(), "starting");
-    scene.seen.child = running(qdrant(None));
+    scene.seen.qdrant_process = running(qdrant(None));
     waits(&scene.round(), "starting");
-    scene.qdrant().leads = true;
-    acts(&scene.round(), &Action::Form);
+    scene.qdrant().is_leader = true;
+    acts(&scene.round(), &Action::FormGeneration);
     let outcome = ClaimOutcome::Formed(formed(1, "one"));
     scene.store().generations.get_mut(&1).unwrap().outcome = Some(outcome);
-    acts(&scene.round(), &Action::Settle(formed(1, "one")));
+    acts(&scene.round(), &Action::RecordMembership(formed(1, "one")));
 }
 
 /// A claimant whose Qdrant is the leader and that would form its generation in the next iteration.
 fn about_to_form() -> Scene {
     let mut scene = Scene::claimant();
-    scene.seen.child = running(qdrant(None));
-    scene.qdrant().leads = true;
-    acts(&scene.clone().rounds(3), &Action::Form);
+    scene.seen.qdrant_process = running(qdrant(None));
+    scene.qdrant().is_leader = true;
+    acts(&scene.clone().rounds(3), &Action::FormGeneration);
     scene.rounds(2);
     scene
 }
@@ -386,15 +395,18 @@ fn an_abandoned_claim_kills_qdrant_before_wiping_the_disk() {
     for (there, ground) in [ours, theirs] {
         let mut scene = about_to_form();
         scene.store().generations.insert(1, there);
-        acts(&scene.round(), &Action::Kill);
-        scene.seen.child = Child::Running(unknown());
-        acts(&scene.round(), &Action::Kill);
+        acts(&scene.round(), &Action::KillQdrant);
+        scene.seen.qdrant_process = QdrantProcess::Running(unknown());
+        acts(&scene.round(), &Action::KillQdrant);
         let mut hidden = scene.clone();
-        hidden.seen.child = Child::Stopped;
+        hidden.seen.qdrant_process = QdrantProcess::Stopped;
         hidden.forget_store();
         waits(&hidden.round(), "store cannot be read");
-        for rest in [Child::Stopped, Child::Backoff("back-off".to_owned())] {
-            scene.seen.child = rest;
+        for rest in [
+            QdrantProcess::Stopped,
+            QdrantProcess::Backoff("back-off".to_owned()),
+        ] {
+            scene.seen.qdrant_process = rest;
             acts(&scene.round(), &Action::Discard(ground.clone()));
         }
     }
@@ -414,16 +426,16 @@ fn without_the_store_a_claimant_neither_starts_nor_forms() {
 
 #[test]
 fn qdrant_is_not_restarted_during_its_backoff() {
-    let resting = Child::Backoff("back-off".to_owned());
+    let resting = QdrantProcess::Backoff("back-off".to_owned());
     let mut joiner = Scene::member().disk(Stage::Joining, &formed(1, "one"));
-    joiner.seen.child = resting.clone();
+    joiner.seen.qdrant_process = resting.clone();
     let mut fresh = joiner.clone();
     fresh.seen.disk.joined = false;
     fresh.at(2, confirmed(2, formed(1, "one")));
     for mut scene in [Scene::claimant(), Scene::member(), joiner, fresh] {
-        scene.seen.child = resting.clone();
+        scene.seen.qdrant_process = resting.clone();
         waits(&scene.rounds(3), "back-off");
-        scene.seen.child = Child::Stopped;
+        scene.seen.qdrant_process = QdrantProcess::Stopped;
         assert_ne!(scene.round().action, Action::Wait);
     }
 }
@@ -462,7 +474,10 @@ fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
         );
     }
     waits(&scene.rounds(almost), "is bringing up generation 1");
-    assert!(matches!(scene.round().reason, Reason::FounderSilent(_, 1)));
+    assert!(matches!(
+        scene.round().reason,
+        Reason::BootstrapperUnreachable(_, 1)
+    ));
 }
 
 #[test]

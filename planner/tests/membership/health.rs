@@ -6,9 +6,11 @@ use planner::decision::{Action, Alarm, Decision, NotReady};
 use planner::ids::PeerId;
 use planner::membership::health::{Fault, HealthMemory, Inspection};
 use planner::membership::memory::ElapsedTime;
-use planner::observation::Child;
+use planner::observation::QdrantProcess;
 use planner::observed::Observed;
-use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport, WantedService};
+use planner::records::{
+    Admission, AdmissionKind, ControllerOrders, DesiredService, Layout, NodeReport,
+};
 
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
 use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
@@ -26,7 +28,7 @@ struct Node {
 
 fn layout(commit: u64, digest: &str) -> Option<Layout> {
     Some(Layout {
-        commit: Some(commit),
+        commit_index: Some(commit),
         digest: digest.to_owned(),
     })
 }
@@ -35,10 +37,10 @@ impl Node {
     fn new() -> Self {
         let mut scene = Scene::member();
         scene.seen.disk.voters = peers(1..=3);
-        scene.seen.disk.commit = Some(COMMIT);
+        scene.seen.disk.commit_index = Some(COMMIT);
         scene.listed([2, 3]);
         let qdrant = scene.qdrant();
-        (qdrant.peers, qdrant.commit, qdrant.leads) = (peers(1..=3), COMMIT, false);
+        (qdrant.peers, qdrant.commit_index, qdrant.is_leader) = (peers(1..=3), COMMIT, false);
         let mut node = Self {
             scene,
             health: HealthMemory::new(DEAD_TIMEOUT),
@@ -54,9 +56,9 @@ impl Node {
     fn others(&mut self, change: impl Fn(&mut NodeReport)) {
         for n in [2, 3] {
             survivor(&mut self.scene, n, |report| {
-                (report.peers, report.leads) = (peers(1..=3), n == 2);
+                (report.peers, report.is_leader) = (peers(1..=3), n == 2);
                 report.details.quorum_lost = false;
-                report.details.commit = Some(COMMIT);
+                report.details.commit_index = Some(COMMIT);
                 report.details.health.layout = layout(COMMIT, "same");
                 change(report);
             });
@@ -66,7 +68,7 @@ impl Node {
     fn round(&mut self) -> Decision {
         let passed = ElapsedTime {
             time: ROUND,
-            asleep: Duration::ZERO,
+            frozen_for: Duration::ZERO,
         };
         let Scene {
             settings,
@@ -88,7 +90,7 @@ impl Node {
             }
             if remedies
                 .last()
-                .is_some_and(|(_, action)| *action == Action::Kill)
+                .is_some_and(|(_, action)| *action == Action::KillQdrant)
             {
                 break;
             }
@@ -97,9 +99,10 @@ impl Node {
     }
 
     fn restart(&mut self) {
-        let running = std::mem::replace(&mut self.scene.seen.child, Child::Stopped);
+        let running =
+            std::mem::replace(&mut self.scene.seen.qdrant_process, QdrantProcess::Stopped);
         acts(&self.round(), &Action::StartMember);
-        self.scene.seen.child = running;
+        self.scene.seen.qdrant_process = running;
     }
 }
 
@@ -114,16 +117,16 @@ fn recovery_mode_is_a_fault_at_once_and_ends_with_a_restart_that_backs_off() {
     let mut node = Node::new();
     node.own.recovery_mode = true;
     assert_eq!(node.round().alarms, [Alarm::Unhealthy(Fault::RecoveryMode)]);
-    assert_eq!(node.remedies(), [(5, Action::Kill)]);
+    assert_eq!(node.remedies(), [(5, Action::KillQdrant)]);
     node.restart();
-    assert_eq!(node.remedies(), [(20, Action::Kill)]);
+    assert_eq!(node.remedies(), [(20, Action::KillQdrant)]);
 }
 
 #[test]
 fn recovery_mode_stays_for_the_operator_while_the_others_do_not_serve() {
     let mut node = Node::new();
     node.own.recovery_mode = true;
-    node.others(|report| report.serves = false);
+    node.others(|report| report.is_serving = false);
     assert_eq!(node.remedies(), []);
     assert!(alarmed(&node.round(), |alarm| matches!(
         alarm,
@@ -134,7 +137,8 @@ fn recovery_mode_stays_for_the_operator_while_the_others_do_not_serve() {
 #[test]
 fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
     let pending = |node: &mut Node| node.own.pending = 1;
-    let behind = |node: &mut Node| node.others(|report| report.details.commit = Some(COMMIT + 1));
+    let behind =
+        |node: &mut Node| node.others(|report| report.details.commit_index = Some(COMMIT + 1));
     for stall in [pending as fn(&mut Node), behind] {
         let mut node = Node::new();
         stall(&mut node);
@@ -142,7 +146,7 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
             node.round();
         }
         assert!(matches!(node.health.fault(), Some(Fault::Stalled(_))));
-        assert_eq!(node.remedies(), [(15, Action::Kill)]);
+        assert_eq!(node.remedies(), [(15, Action::KillQdrant)]);
     }
 }
 
@@ -151,10 +155,10 @@ fn a_stall_that_restarts_do_not_end_is_rebuilt_only_while_the_others_serve() {
     for others_serve in [true, false] {
         let mut node = Node::new();
         node.own.pending = 1;
-        node.others(|report| report.serves = others_serve);
+        node.others(|report| report.is_serving = others_serve);
         for restarts in 0..3 {
-            assert!((0..1000).any(|_| node.round().action == Action::Kill));
-            let rebuilt = node.scene.memory.verdict.is_some();
+            assert!((0..1000).any(|_| node.round().action == Action::KillQdrant));
+            let rebuilt = node.scene.memory.must_not_run.is_some();
             assert_eq!(rebuilt, others_serve && restarts == 2, "{restarts}");
             if !rebuilt {
                 node.restart();
@@ -169,8 +173,8 @@ fn restarts_for_recovery_mode_do_not_hasten_the_rebuild_of_a_stall() {
     for recovery_mode in [true, true, false] {
         node.own.recovery_mode = recovery_mode;
         node.own.pending = u64::from(!recovery_mode);
-        assert!((0..1000).any(|_| node.round().action == Action::Kill));
-        assert!(node.scene.memory.verdict.is_none());
+        assert!((0..1000).any(|_| node.round().action == Action::KillQdrant));
+        assert!(node.scene.memory.must_not_run.is_none());
         node.restart();
     }
 }
@@ -179,8 +183,8 @@ fn restarts_for_recovery_mode_do_not_hasten_the_rebuild_of_a_stall() {
 fn a_stall_of_all_nodes_gets_more_time() {
     let mut node = Node::new();
     node.own.pending = 1;
-    node.others(|report| report.serves = false);
-    assert_eq!(node.remedies(), [(80, Action::Kill)]);
+    node.others(|report| report.is_serving = false);
+    assert_eq!(node.remedies(), [(80, Action::KillQdrant)]);
 }
 
 #[test]
@@ -188,7 +192,7 @@ fn a_slow_node_that_makes_progress_is_healthy() {
     let mut node = Node::new();
     node.own.pending = 5;
     for _ in 0..100 {
-        node.scene.qdrant().commit += 1;
+        node.scene.qdrant().commit_index += 1;
         acts(&node.round(), &Action::Wait);
         assert_eq!(node.health.fault(), None);
     }
@@ -202,9 +206,9 @@ fn an_outvoted_layout_gets_raft_snapshots_and_then_asks_for_a_rebuild() {
     let snapshots = [0, 10, 20].map(|at| (at, snapshot.clone()));
     assert_eq!(
         node.remedies(),
-        [&snapshots[..], &[(30, Action::Kill)]].concat()
+        [&snapshots[..], &[(30, Action::KillQdrant)]].concat()
     );
-    node.scene.seen.child = Child::Stopped;
+    node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     let stopped = node.round();
     acts(&stopped, &Action::Wait);
     assert!(stopped.recovery.cannot_run.is_some());
@@ -229,7 +233,7 @@ fn nothing_is_done_without_a_majority_at_the_same_commit_index() {
         // All followers have the same replica states; only the leader's differ.
         |report| {
             report.details.health.layout =
-                layout(COMMIT, if report.leads { "same" } else { "other" })
+                layout(COMMIT, if report.is_leader { "same" } else { "other" })
         },
     ];
     for change in changes {
@@ -244,9 +248,9 @@ fn nothing_is_done_without_a_majority_at_the_same_commit_index() {
 fn an_outvoted_leader_restarts_instead_of_spreading_its_layout() {
     let mut node = Node::new();
     node.own.layout = layout(COMMIT, "other");
-    node.scene.qdrant().leads = true;
-    node.others(|report| report.leads = false);
-    acts(&node.round(), &Action::Kill);
+    node.scene.qdrant().is_leader = true;
+    node.others(|report| report.is_leader = false);
+    acts(&node.round(), &Action::KillQdrant);
 }
 
 #[test]
@@ -254,11 +258,11 @@ fn a_newcomer_becomes_ready_only_with_the_leaders_layout() {
     let mut node = Node::new();
     let qdrant = node.scene.qdrant();
     let mut identity = formed(1, "one");
-    identity.complete = true;
+    identity.reached_initial_size = true;
     qdrant.cluster_identity = Observed::Known(Some(identity));
     qdrant.orders = Observed::Known(ControllerOrders {
-        grant: Some(Grant {
-            kind: GrantKind::Serve,
+        admission: Some(Admission {
+            kind: AdmissionKind::Serve,
             task: task(1),
         }),
         ..ControllerOrders::default()
@@ -286,7 +290,7 @@ fn qdrant_does_not_start_on_a_damaged_raft_state_and_the_data_waits_for_permissi
     let mut node = Node::new();
     node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
     acts(&node.round(), &Action::Wait);
-    node.scene.seen.child = Child::Stopped;
+    node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(node.remedies(), []);
     let cannot_run = node.round().recovery.cannot_run;
     assert_eq!(cannot_run.as_deref(), Some("raft_state.json is missing"));
@@ -297,7 +301,7 @@ fn members_that_have_moved_recover_the_quorum_only_if_the_others_are_no_majority
     for (others_moved, recovers) in [(vec![2, 3], true), (vec![3], true), (vec![], false)] {
         let mut node = Node::new();
         node.scene.seen.disk.address = Some(address(9));
-        node.scene.seen.child = Child::Running(unknown());
+        node.scene.seen.qdrant_process = QdrantProcess::Running(unknown());
         node.others(|report| {
             let moved = others_moved
                 .iter()
@@ -314,7 +318,7 @@ fn members_that_have_moved_recover_the_quorum_only_if_the_others_are_no_majority
 fn a_member_with_a_damaged_raft_state_does_not_count_as_a_voter() {
     let mut node = Node::new();
     node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
-    node.scene.seen.child = Child::Stopped;
+    node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     node.scene.at(3, planner::observation::Probe::Unreachable);
     let last = (0..COMPLETE).map(|_| node.round()).last().unwrap();
     assert!(last.recovery.cannot_vote && last.quorum_lost);
@@ -328,17 +332,20 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
         node.health.refuses_traffic(&node.scene.seen, false, None)
     };
     assert!(!refuses(&mut node));
-    let running = std::mem::replace(&mut node.scene.seen.child, Child::Running(unknown()));
+    let running = std::mem::replace(
+        &mut node.scene.seen.qdrant_process,
+        QdrantProcess::Running(unknown()),
+    );
     assert_eq!(
         [(); 5].map(|()| refuses(&mut node)),
         [false, false, false, false, true]
     );
 
     let on_ecs = |keeps: Option<bool>| {
-        let service = keeps.map(|keeps_unready_tasks| WantedService {
+        let service = keeps.map(|keeps_unready_tasks| DesiredService {
             revision: "qdrant:1".to_owned(),
             tasks: 3,
-            full: false,
+            is_at_capacity: false,
             keeps_unready_tasks,
             deployments: None,
         });
@@ -350,9 +357,9 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
         [false, false, true]
     );
 
-    node.scene.seen.child = running;
+    node.scene.seen.qdrant_process = running;
     assert!(!refuses(&mut node));
-    node.scene.seen.child = Child::Stopped;
+    node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     node.scene.seen.crash_loop = Some("exit code 101".to_owned());
     assert!(refuses(&mut node));
 }

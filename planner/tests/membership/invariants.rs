@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use planner::decision::{Action, Decision, DiscardReason};
 use planner::destruction::{may_discard, may_quarantine, member_that_permits};
-use planner::observation::{Child, Dns, Observation, Probe, Store};
+use planner::observation::{Dns, Observation, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{ClaimMode, ClaimOutcome, ClusterIdentity, NodeState, Stage};
 use proptest::prelude::*;
@@ -23,7 +23,7 @@ fn a_formed() -> impl Strategy<Value = ClusterIdentity> {
         |(number, token, store, [chained, complete, restore])| {
             let mut formed = formed(number, token);
             formed.store_id = store.into();
-            formed.complete = complete;
+            formed.reached_initial_size = complete;
             formed.restore = restore;
             if !chained {
                 formed.previous = None;
@@ -58,7 +58,7 @@ fn a_probe(n: u8) -> impl Strategy<Value = Probe> {
             move |(state, cluster_identity, leads, lists_us, foreign, quarantined)| {
                 let generation = cluster_identity.as_ref().map(|p| p.generation.clone());
                 let mut report = report(n, state, generation);
-                report.leads = leads;
+                report.is_leader = leads;
                 report.quarantined = quarantined;
                 if foreign {
                     report.service = "other".to_owned();
@@ -134,7 +134,7 @@ fn a_store() -> impl Strategy<Value = Observed<Store>> {
         )
 }
 
-fn a_child() -> impl Strategy<Value = Child> {
+fn a_child() -> impl Strategy<Value = QdrantProcess> {
     let answering = (
         any::<[bool; 5]>(),
         prop::bool::weighted(0.1),
@@ -145,25 +145,25 @@ fn a_child() -> impl Strategy<Value = Child> {
         .prop_map(
             |([leads, leader, voter, ready, restored], ended, cluster_identity, commits, mute)| {
                 let mut qdrant = qdrant(cluster_identity);
-                qdrant.leads = leads;
+                qdrant.is_leader = leads;
                 qdrant.has_leader = leader;
                 qdrant.is_voter = voter;
                 qdrant.ready = ready;
                 qdrant.consensus_stopped = ended;
-                qdrant.commits = commits;
-                qdrant.restored = Observed::Known(restored);
+                qdrant.can_commit = commits;
+                qdrant.is_restore_finished = Observed::Known(restored);
                 if mute {
                     qdrant.cluster_identity = unknown();
-                    qdrant.restored = unknown();
+                    qdrant.is_restore_finished = unknown();
                 }
                 crate::scene::running(qdrant)
             },
         );
     prop_oneof![
         3 => answering,
-        2 => Just(Child::Stopped),
-        1 => Just(Child::Backoff("back-off".to_owned())),
-        1 => Just(Child::Running(unknown())),
+        2 => Just(QdrantProcess::Stopped),
+        1 => Just(QdrantProcess::Backoff("back-off".to_owned())),
+        1 => Just(QdrantProcess::Running(unknown())),
     ]
 }
 
@@ -175,7 +175,7 @@ fn an_observation() -> impl Strategy<Value = Observation> {
     );
     let listed = prop::collection::btree_set(1..5_u8, 0..5);
     let dns = prop_oneof![
-        4 => listed.prop_map(|l| Dns::Arrived(l.into_iter().map(address).collect())),
+        4 => listed.prop_map(|l| Dns::Resolved(l.into_iter().map(address).collect())),
         1 => Just(Dns::Failed("SERVFAIL".to_owned())),
         1 => Just(Dns::NotConfigured),
     ];
@@ -185,7 +185,13 @@ fn an_observation() -> impl Strategy<Value = Observation> {
         prop::option::weighted(0.3, a_probe(4)),
     );
     (disk, a_store(), dns, peers, a_child()).prop_map(
-        |((label, [joined, collections, quarantined]), store, dns, (two, three, four), child)| {
+        |(
+            (label, [joined, collections, quarantined]),
+            store,
+            dns,
+            (two, three, four),
+            qdrant_process,
+        )| {
             let mut scene = Scene::empty();
             if let Some((stage, of)) = label {
                 scene = scene.disk(stage, &of);
@@ -203,7 +209,7 @@ fn an_observation() -> impl Strategy<Value = Observation> {
                 store,
                 dns,
                 peers: scene.seen.peers,
-                child,
+                qdrant_process,
                 crash_loop: None,
             }
         },
@@ -226,7 +232,7 @@ fn proven(seen: &Observation) -> Option<&ClusterIdentity> {
 }
 
 fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
-    let runs = matches!(seen.child, Child::Running(_));
+    let runs = matches!(seen.qdrant_process, QdrantProcess::Running(_));
     let founding = seen.disk.label.as_ref().map(|s| s.stage) == Some(Stage::Founding);
     match &decision.action {
         Action::Discard(ground) => {
@@ -245,7 +251,7 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             let may = may_quarantine(ground, &seen.disk, runs, by, word);
             prop_assert_eq!(may, Ok(()), "a proposed action passes its precondition");
         }
-        Action::Claim { .. } | Action::Form => {
+        Action::Claim { .. } | Action::FormGeneration => {
             prop_assert!(seen.store.known().is_some_and(|s| s.own_heartbeat_seen));
             prop_assert!(!matches!(seen.dns, Dns::Failed(_)));
             prop_assert!(!seen.disk.collections || founding);
@@ -272,14 +278,14 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
                 }
             }
         }
-        Action::StartFounder | Action::StartMember | Action::StartJoiner { .. } => {
-            prop_assert!(!matches!(seen.child, Child::Backoff(_)));
+        Action::StartBootstrap | Action::StartMember | Action::StartJoiner { .. } => {
+            prop_assert!(!matches!(seen.qdrant_process, QdrantProcess::Backoff(_)));
         }
-        Action::Kill => prop_assert!(runs),
+        Action::KillQdrant => prop_assert!(runs),
         _ => {}
     }
-    let finished = matches!(&seen.child, Child::Running(Observed::Known(qdrant))
-        if qdrant.restored == Observed::Known(true));
+    let finished = matches!(&seen.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant))
+        if qdrant.is_restore_finished == Observed::Known(true));
     if seen.disk.label.as_ref().is_some_and(|s| s.restore) && !finished {
         prop_assert!(
             decision.ready.is_err(),
@@ -327,8 +333,8 @@ proptest! {
         for _ in 0..LOSS_TIMEOUT.as_secs() / 5 + 5 {
             let action = scene.round().action;
             prop_assert!(
-                matches!(action, Action::Wait | Action::Kill | Action::StartMember
-                    | Action::Settle(_) | Action::Publish(_) | Action::FinishRestore),
+                matches!(action, Action::Wait | Action::KillQdrant | Action::StartMember
+                    | Action::RecordMembership(_) | Action::PublishIdentity(_) | Action::FinishRestore),
                 "{action:?}"
             );
         }

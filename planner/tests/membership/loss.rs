@@ -2,7 +2,7 @@
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::ids::PeerId;
-use planner::observation::{Child, Probe};
+use planner::observation::{Probe, QdrantProcess};
 use planner::records::{ClaimMode, ClusterIdentity, NodeState, Stage};
 
 use crate::scene::{
@@ -17,7 +17,7 @@ fn second() -> Action {
     Action::Claim {
         number: 2,
         previous: Some(id(1, "one")),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
     }
 }
 
@@ -40,7 +40,7 @@ fn a_generation_is_lost_when_all_members_are_unreachable_for_the_loss_timeout() 
         let decision = scene.round();
         acts(&decision, &second());
         assert!(alarmed(&decision, |a| {
-            let mode = ClaimMode::Found;
+            let mode = ClaimMode::Bootstrap;
             *a == Alarm::ClusterLost {
                 lost: Some(id(1, "one")),
                 mode,
@@ -106,7 +106,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     // The pause also resets the DNS history, so the task first reports that it is waiting for DNS.
     waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 DNS responses");
     assert_eq!(
-        scene.memory.silence.hindrance(),
+        scene.memory.all_unreachable.reset_reason(),
         Some("this task was paused")
     );
     waits(&scene.rounds(COMPLETE - 2), "is reachable (no activity");
@@ -216,8 +216,8 @@ fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
     assert_eq!(decision.state, NodeState::Member);
     let decision = scene.round();
     assert_eq!(decision.state, NodeState::Stuck);
-    acts(&decision, &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&decision, &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let mut alive = scene.clone();
     alive.at(
         2,
@@ -275,9 +275,9 @@ fn empty_replacements_do_not_count_as_voters() {
 fn a_commit_ends_the_doubt() {
     let mut scene = leaderless();
     scene.rounds(COMPLETE - 1);
-    scene.qdrant().commits = Some(true);
+    scene.qdrant().can_commit = Some(true);
     scene.round();
-    scene.qdrant().commits = Some(false);
+    scene.qdrant().can_commit = Some(false);
     assert_eq!(scene.rounds(COMPLETE - 2).state, NodeState::Member);
     assert_eq!(scene.rounds(2).state, NodeState::Stuck);
 }
@@ -296,12 +296,12 @@ fn a_stuck_node_stays_while_a_member_lives() {
 #[test]
 fn a_learner_of_a_lost_generation_yields() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.child = running(qdrant(None));
+    scene.seen.qdrant_process = running(qdrant(None));
     scene.qdrant().is_voter = false;
     scene.qdrant().has_leader = false;
     waits(&scene.rounds(COMPLETE - 1), "is not a voter yet");
     let decision = scene.round();
-    acts(&decision, &Action::Kill);
+    acts(&decision, &Action::KillQdrant);
     assert_eq!(decision.state, NodeState::Stuck);
 }
 
@@ -310,8 +310,11 @@ fn a_joiner_that_has_received_collections_reports_holding_data() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
     assert_eq!(scene.round().state, NodeState::Joining);
     scene.seen.disk.collections = true;
-    for child in [Child::Stopped, Child::Backoff("it ended".to_owned())] {
-        scene.seen.child = child;
+    for child in [
+        QdrantProcess::Stopped,
+        QdrantProcess::Backoff("it ended".to_owned()),
+    ] {
+        scene.seen.qdrant_process = child;
         assert_eq!(scene.round().state, NodeState::HoldsData);
     }
 }

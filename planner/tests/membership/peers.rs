@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision, Phase, Reason};
 use planner::membership::mixed_tls::unreachable_peer;
-use planner::observation::{Child, Probe};
+use planner::observation::{Probe, QdrantProcess};
 use planner::records::{NodeState, Stage};
-use planner::settings::ELECTION;
+use planner::settings::ELECTION_TIME;
 
 use crate::scene::{
     CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, acts, address, alarmed, confirmed, formed, id, joins,
@@ -177,9 +177,9 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
     }
     let second = Duration::from_secs(1);
     scene.after(Duration::ZERO);
-    for _ in 1..ELECTION.as_secs() {
+    for _ in 1..ELECTION_TIME.as_secs() {
         let decision = scene.after(second);
-        assert_eq!(decision.reason, Reason::NobodyLeads);
+        assert_eq!(decision.reason, Reason::NoLeader);
         assert_eq!(decision.action, Action::Wait);
     }
     let tried: Vec<u8> = (0..6).map(|_| via(&scene.after(second))).collect();
@@ -189,7 +189,7 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
     scene.seen.peers.remove(&address(2));
     assert_eq!(
         scene.after(second).reason,
-        Reason::NobodyLeads,
+        Reason::NoLeader,
         "a new election"
     );
 }
@@ -205,20 +205,20 @@ fn a_joiner_keeps_its_disk_between_tries_and_joins_only_its_own_generation() {
     waits(&scene.rounds(3), "is reachable (no activity");
     scene.seen.disk.joined = true;
     acts(&scene.round(), &Action::StartMember);
-    scene.seen.child = crate::scene::running(crate::scene::qdrant(None));
+    scene.seen.qdrant_process = crate::scene::running(crate::scene::qdrant(None));
     scene.qdrant().is_voter = false;
     waits(&scene.round(), "is not a voter yet");
     scene.qdrant().is_voter = true;
-    acts(&scene.round(), &Action::Settle(formed(1, "one")));
+    acts(&scene.round(), &Action::RecordMembership(formed(1, "one")));
 }
 
 #[test]
 fn a_joiner_of_an_ended_generation_kills_qdrant_before_wiping_its_disk() {
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.child = Child::Running(crate::scene::unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(crate::scene::unknown());
     scene.at(2, confirmed(2, formed(2, "two")));
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let dataless = Action::Discard(planner::decision::DiscardReason::Dataless);
     acts(&scene.round(), &dataless);
 }

@@ -4,25 +4,25 @@
 use planner::decision::{Action, Alarm, QuarantineReason, Reason};
 use planner::destruction::{may_quarantine, member_that_permits};
 use planner::ids::{PeerId, TaskId};
-use planner::observation::{Child, Probe};
-use planner::records::{ControllerOrders, FORMAT, Grant, GrantKind, NodeState};
+use planner::observation::{Probe, QdrantProcess};
+use planner::records::{Admission, AdmissionKind, ControllerOrders, FORMAT, NodeState};
 
 use crate::scene::{Scene, acts, address, alarmed, confirmed, formed, task, unknown};
 
 /// Records in the cluster metadata of member `n` that the controller permits task `for_whom` to quarantine its data.
 pub fn permit(scene: &mut Scene, n: u8, for_whom: u8) {
-    grant(scene, n, GrantKind::Quarantine, task(for_whom));
+    grant(scene, n, AdmissionKind::Quarantine, task(for_whom));
 }
 
-fn grant(scene: &mut Scene, n: u8, kind: GrantKind, task: TaskId) {
+fn grant(scene: &mut Scene, n: u8, kind: AdmissionKind, task: TaskId) {
     let there = scene.seen.peers.get_mut(&address(n)).unwrap();
     let Probe::Task { orders, .. } = there else {
         panic!("no task is at that address");
     };
     *orders = Some(ControllerOrders {
         format: FORMAT,
-        grant: Some(Grant { kind, task }),
-        leaving: None,
+        admission: Some(Admission { kind, task }),
+        drain: None,
     });
 }
 
@@ -30,7 +30,7 @@ fn grant(scene: &mut Scene, n: u8, kind: GrantKind, task: TaskId) {
 fn looping() -> Scene {
     let mut scene = Scene::member();
     scene.at(2, confirmed(2, formed(1, "one")));
-    scene.seen.child = Child::Backoff("exit 101".to_owned());
+    scene.seen.qdrant_process = QdrantProcess::Backoff("exit 101".to_owned());
     scene.seen.crash_loop = Some("exit 101".to_owned());
     scene
 }
@@ -46,15 +46,15 @@ fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
     assert_eq!(decision.state, NodeState::HoldsData);
     assert!(decision.recovery.cannot_run.is_some());
     assert!(alarmed(&decision, |a| matches!(a, Alarm::CannotRun(_))));
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::StartMember);
     assert!(decision.recovery.cannot_run.is_some());
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     acts(&scene.round(), &Action::Wait);
     // Qdrant recovers.
-    let well = Scene::member().seen.child;
-    scene.seen.child = well;
+    let well = Scene::member().seen.qdrant_process;
+    scene.seen.qdrant_process = well;
     let decision = scene.round();
     assert_eq!(
         (decision.state, decision.recovery.cannot_run),
@@ -72,13 +72,13 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 9] = [
         ("for another task", &|s| permit(s, 2, 3)),
         ("for something else", &|s| {
-            grant(s, 2, GrantKind::Serve, task(1))
+            grant(s, 2, AdmissionKind::Serve, task(1))
         }),
         ("permission revoked", &|s| {
             s.at(2, confirmed(2, formed(1, "one")));
         }),
         ("not from the leader", &|s| {
-            change(s, |report| report.leads = false);
+            change(s, |report| report.is_leader = false);
         }),
         ("the leader is unverified", &|s| {
             change(s, |report| report.verified = false)
@@ -98,7 +98,9 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
                 *cluster_identity = None;
             }
         }),
-        ("Qdrant runs", &|s| s.seen.child = Child::Running(unknown())),
+        ("Qdrant runs", &|s| {
+            s.seen.qdrant_process = QdrantProcess::Running(unknown())
+        }),
     ];
     for (what, refuse) in refusals {
         let mut scene = scene.clone();
@@ -107,13 +109,13 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
         assert!(!matches!(decision.action, Action::Quarantine(_)), "{what}");
         let label = scene.seen.disk.label.as_ref().unwrap();
         let word = member_that_permits(&ground, "vectors", &task(1), &scene.seen, label);
-        let runs = matches!(scene.seen.child, Child::Running(_));
+        let runs = matches!(scene.seen.qdrant_process, QdrantProcess::Running(_));
         let may = may_quarantine(&ground, &scene.seen.disk, runs, None, word);
         assert!(may.is_err(), "{what}");
     }
     // Without a crash loop, the task does not quarantine its data even if the controller permits it.
     scene.seen.crash_loop = None;
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::StartMember);
 }
 
@@ -128,10 +130,10 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     let mut scene = Scene::member();
     scene.at(2, confirmed(2, formed(1, "one")));
     for _ in 0..2 {
-        scene.seen.child = Scene::member().seen.child;
+        scene.seen.qdrant_process = Scene::member().seen.qdrant_process;
         scene.qdrant().consensus_stopped = true;
-        acts(&scene.round(), &Action::Kill);
-        scene.seen.child = Child::Stopped;
+        acts(&scene.round(), &Action::KillQdrant);
+        scene.seen.qdrant_process = QdrantProcess::Stopped;
     }
     let decision = scene.round();
     acts(&decision, &Action::Wait);
@@ -148,7 +150,7 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     // If the peer was in fact removed and the cluster is fully replicated, the controller's permission is not needed.
     let mut complete = confirmed(2, formed(1, "one"));
     if let Probe::Task { report, .. } = &mut complete {
-        report.complete = true;
+        report.is_fully_replicated = true;
         report.peers = [PeerId(2)].into();
     }
     scene.at(2, complete);
@@ -163,14 +165,14 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
 #[test]
 fn readiness_ends_when_the_data_is_quarantined() {
     let mut scene = looping();
-    scene.seen.disk.served = true;
+    scene.seen.disk.was_ready = true;
     permit(&mut scene, 2, 1);
     assert_eq!(scene.round().ready, Ok(()));
     scene.seen.disk = planner::observation::Disk {
         quarantined: true,
-        served: true,
+        was_ready: true,
         ..planner::observation::Disk::EMPTY
     };
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert!(scene.round().ready.is_err());
 }

@@ -2,10 +2,11 @@
 
 use planner::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
-use planner::observation::{Child, Probe};
+use planner::observation::{Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    ClaimMark, ClaimMode, ClaimOutcome, ClusterIdentity, HoldMark, NodeState, RejoinMark, Stage,
+    ClaimMode, ClaimOutcome, ClusterIdentity, NodeState, OwnRecoveryClaim, PendingRejoin, Stage,
+    StoppedForClaim,
 };
 
 use crate::scene::{
@@ -24,11 +25,11 @@ pub fn peers(ids: impl IntoIterator<Item = u64>) -> std::collections::BTreeSet<P
 pub fn half_lost() -> Scene {
     let mut scene = Scene::member();
     scene.seen.disk.voters = peers(1..=6);
-    scene.seen.disk.commit = Some(20);
+    scene.seen.disk.commit_index = Some(20);
     let qdrant = scene.qdrant();
     qdrant.peers = peers(1..=6);
-    qdrant.commits = Some(false);
-    qdrant.commit = 20;
+    qdrant.can_commit = Some(false);
+    qdrant.commit_index = 20;
     for n in [2, 3] {
         survivor(&mut scene, n, |_| {});
     }
@@ -48,9 +49,9 @@ pub fn survivor(scene: &mut Scene, n: u8, change: impl FnOnce(&mut planner::reco
     let mut report = report(n, NodeState::Member, Some(id(1, "one")));
     report.peer_id = Some(PeerId(n.into()));
     report.peers = peers(1..=6);
-    report.serves = true;
+    report.is_serving = true;
     report.details.quorum_lost = true;
-    report.details.commit = Some(20 - u64::from(n));
+    report.details.commit_index = Some(20 - u64::from(n));
     change(&mut report);
     scene.at(n, probe(report, Some(formed(1, "one"))));
 }
@@ -59,8 +60,8 @@ pub fn survivor(scene: &mut Scene, n: u8, change: impl FnOnce(&mut planner::reco
 pub fn stops_for_claim(scene: &mut Scene, n: u8) {
     survivor(scene, n, |report| {
         report.state = NodeState::HoldsData;
-        report.serves = false;
-        report.details.recovery.rests_for = Some("two".into());
+        report.is_serving = false;
+        report.details.recovery.stopped_for_claim = Some("two".into());
     });
 }
 
@@ -73,17 +74,17 @@ pub fn survivors() -> std::collections::BTreeMap<PeerId, planner::ids::TaskId> {
 }
 
 /// This task holds the claim to generation 2 and has read it back from the store.
-pub fn claimant(begun: bool) -> Scene {
+pub fn claimant(raft_was_reset: bool) -> Scene {
     let mut scene = half_lost();
     let label = scene.seen.disk.label.as_mut().unwrap();
-    label.recovery_claim = Some(ClaimMark {
+    label.recovery_claim = Some(OwnRecoveryClaim {
         claim: id(2, "two"),
         previous: id(1, "one"),
         survivors: survivors(),
         missing: peers(4..=6),
-        behind: Default::default(),
-        commit: 20,
-        begun,
+        stale_peers: Default::default(),
+        commit_index: 20,
+        raft_was_reset,
     });
     let mut claim = entry("two", None);
     claim.claim.mode = ClaimMode::QuorumRecovery;
@@ -104,8 +105,8 @@ pub fn held() -> Scene {
 }
 
 /// The record that a peer writes to its disk when it stops Qdrant for task 3's quorum recovery.
-pub fn hold() -> HoldMark {
-    HoldMark {
+pub fn hold() -> StoppedForClaim {
+    StoppedForClaim {
         task: task(3),
         claim: id(2, "two"),
     }
@@ -114,9 +115,9 @@ pub fn hold() -> HoldMark {
 /// Generation 2, which peer 3 formed by quorum recovery, with this peer and peer 2 as the other survivors.
 pub fn second() -> ClusterIdentity {
     ClusterIdentity {
-        founder: PeerId(3),
+        bootstrapper: PeerId(3),
         survivors: peers(1..=3),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         ..formed(2, "two")
     }
 }
@@ -174,7 +175,7 @@ fn every_unmet_precondition_blocks_the_claim() {
         ("automatic recovery is disabled", &|s| {
             s.settings.quorum_recovery = false
         }),
-        ("our writes commit", &|s| s.qdrant().commits = Some(true)),
+        ("our writes commit", &|s| s.qdrant().can_commit = Some(true)),
         ("nothing is stored here", &|s| {
             s.seen.disk.collections = false
         }),
@@ -182,13 +183,13 @@ fn every_unmet_precondition_blocks_the_claim() {
             survivor(s, 2, |h| h.details.quorum_lost = false)
         }),
         ("a survivor is stopping", &|s| {
-            survivor(s, 2, |h| h.details.ending = true)
+            survivor(s, 2, |h| h.details.is_stopping = true)
         }),
         ("a survivor has a higher commit index", &|s| {
-            survivor(s, 2, |h| h.details.commit = Some(21))
+            survivor(s, 2, |h| h.details.commit_index = Some(21))
         }),
         ("a survivor reports no commit index", &|s| {
-            survivor(s, 2, |h| h.details.commit = None)
+            survivor(s, 2, |h| h.details.commit_index = None)
         }),
         (
             "a survivor is stopped without reporting the quorum loss",
@@ -196,7 +197,7 @@ fn every_unmet_precondition_blocks_the_claim() {
                 stops_for_claim(s, 2);
                 survivor(s, 2, |h| {
                     h.state = NodeState::HoldsData;
-                    h.serves = false;
+                    h.is_serving = false;
                     h.details.quorum_lost = false;
                 });
             },
@@ -237,9 +238,11 @@ fn every_unmet_precondition_blocks_the_claim() {
             s.settings.claim_timeout = LOSS_TIMEOUT * 9;
         }),
         ("our Qdrant does not respond", &|s| {
-            s.seen.child = Child::Running(unknown())
+            s.seen.qdrant_process = QdrantProcess::Running(unknown())
         }),
-        ("our Qdrant is stopped", &|s| s.seen.child = Child::Stopped),
+        ("our Qdrant is stopped", &|s| {
+            s.seen.qdrant_process = QdrantProcess::Stopped
+        }),
     ];
     for (what, refuse) in refusals {
         let mut scene = half_lost();
@@ -323,8 +326,8 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
     waits(&scene.round(), "to stop Qdrant: task-2");
     // The claimant does not wait for a survivor that has since died, even if DNS still lists it.
     scene.at(2, Probe::Unreachable);
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::StartReinit);
 }
 
@@ -335,8 +338,8 @@ fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
     stops_for_claim(&mut scene, 3);
     scene.rounds(COMPLETE);
     acts(&scene.round(), &Action::Wait);
-    scene.qdrant().leads = true;
-    acts(&scene.round(), &Action::Form);
+    scene.qdrant().is_leader = true;
+    acts(&scene.round(), &Action::FormGeneration);
     for back in [NodeState::Member, NodeState::HoldsData] {
         let mut scene = scene.clone();
         survivor(&mut scene, 4, |report| report.state = back);
@@ -360,7 +363,7 @@ fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
 /// Asserts that the task kills its Qdrant, whose Raft state was reset, because `why` blocks the quorum recovery.
 #[track_caller]
 fn hindered(decision: &Decision, why: &str) {
-    acts(decision, &Action::Kill);
+    acts(decision, &Action::KillQdrant);
     assert!(
         decision.reason.to_string().contains(why),
         "{}",
@@ -372,23 +375,23 @@ fn hindered(decision: &Decision, why: &str) {
 fn a_formed_recovery_is_settled_and_replaces_the_old_cluster_identity() {
     let mut scene = claimant(true);
     let formed = ClusterIdentity {
-        founder: PeerId(1),
+        bootstrapper: PeerId(1),
         ..second()
     };
     scene.store().generations.get_mut(&2).unwrap().outcome =
         Some(ClaimOutcome::Formed(formed.clone()));
-    acts(&scene.round(), &Action::Settle(formed.clone()));
+    acts(&scene.round(), &Action::RecordMembership(formed.clone()));
     let generations = scene.store().generations.clone();
     let mut scene = Scene::member().disk(Stage::Member, &formed);
     scene.seen.disk.collections = true;
     scene.store().generations = generations;
     let qdrant = scene.qdrant();
-    qdrant.leads = true;
+    qdrant.is_leader = true;
     let complete = ClusterIdentity {
-        complete: true,
+        reached_initial_size: true,
         ..formed
     };
-    acts(&scene.round(), &Action::Publish(complete.clone()));
+    acts(&scene.round(), &Action::PublishIdentity(complete.clone()));
     scene.qdrant().cluster_identity = Observed::Known(Some(complete));
     acts(&scene.round(), &Action::Wait);
 }
@@ -410,8 +413,8 @@ fn a_claim_that_fails_before_raft_is_reset_leaves_no_trace() {
 fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::Wait);
     assert!(alarmed(&decision, |a| matches!(
@@ -419,7 +422,7 @@ fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
         Alarm::QuorumRecoveryFails(_)
     )));
     assert_eq!(
-        (decision.state, decision.quorum_lost, decision.commit),
+        (decision.state, decision.quorum_lost, decision.commit_index),
         (NodeState::HoldsData, true, Some(20))
     );
     let again = (0..COMPLETE + 4)
@@ -442,8 +445,8 @@ fn a_claim_that_cannot_proceed_is_abandoned() {
     let mut scene = claimant(true);
     survivor(&mut scene, 4, |_| {});
     // After its Raft reset, Qdrant is outside the old generation, which may still resume, so it is killed first.
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let last = scene.rounds(COMPLETE * 3);
     assert!(
         matches!(last.action, Action::Abandon { number: 2, .. }),
@@ -470,15 +473,15 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
     );
     stops_for_claim(&mut scene, 2);
     acts(&scene.round(), &Action::StopForClaim(hold()));
-    scene.seen.child = Child::Stopped;
-    scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
+    scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(hold());
     let decision = scene.round();
     waits(
         &decision,
         "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
     assert_eq!(decision.state, NodeState::HoldsData);
-    assert_eq!(decision.recovery.rests_for, Some("two".into()));
+    assert_eq!(decision.recovery.stopped_for_claim, Some("two".into()));
     // While the store is unreadable, the quorum recovery may have succeeded unnoticed, so Qdrant stays stopped.
     let store = std::mem::replace(&mut scene.seen.store, unknown());
     waits(
@@ -495,13 +498,13 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
 fn a_survivor_whose_writes_commit_abandons_the_claim() {
     let mut scene = held();
     stops_for_claim(&mut scene, 2);
-    scene.qdrant().commits = Some(true);
+    scene.qdrant().can_commit = Some(true);
     let decision = scene.round();
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
-    assert!(matches!(decision.reason, Reason::WeLive(..)));
+    assert!(matches!(decision.reason, Reason::OwnGenerationRunning(..)));
     // A leader that has not yet confirmed that it can commit may be isolated, so it does not abandon the claim.
-    scene.qdrant().commits = None;
-    scene.qdrant().leads = true;
+    scene.qdrant().can_commit = None;
+    scene.qdrant().is_leader = true;
     acts(&scene.round(), &Action::StopForClaim(hold()));
 }
 
@@ -510,7 +513,7 @@ fn a_claimant_that_dies_is_not_waited_for() {
     let mut scene = held();
     stops_for_claim(&mut scene, 2);
     scene.at(3, Probe::Unreachable);
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.wait(CLAIM_TIMEOUT);
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
 }
@@ -531,8 +534,8 @@ pub fn rejoining() -> Scene {
 #[test]
 fn a_listed_survivor_rejoins_with_its_data() {
     let mut scene = rejoining();
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let expected = Action::StartRejoin {
         formed: second(),
         via: address(3),
@@ -547,14 +550,14 @@ fn a_listed_survivor_rejoins_with_its_data() {
     // Without the store, another peer's cluster identity is enough evidence of the new generation.
     let mut by_peer = rejoining();
     by_peer.forget_store();
-    by_peer.seen.child = Child::Stopped;
+    by_peer.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&by_peer.round(), &expected);
 }
 
 #[test]
 fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
     let mut scene = rejoining();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.seen.disk.peer_id = Some(PeerId(4));
     let newer = id(2, "two");
     acts(
@@ -569,11 +572,11 @@ fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
 /// A rejoining task whose on-disk Raft state lists these voters. `joined` is whether that state shows a join.
 pub fn rejoiner(voters: impl IntoIterator<Item = u64>, joined: bool) -> Scene {
     let mut scene = rejoining();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let mut label = planner::records::DataLabel::of(&second(), Stage::Joining);
-    label.rejoin = Some(RejoinMark {
-        left: peers(4..=6),
-        commit: Some(20),
+    label.rejoin = Some(PendingRejoin {
+        departed_voters: peers(4..=6),
+        commit_index: Some(20),
     });
     scene.seen.disk.label = Some(label);
     scene.seen.disk.voters = peers(voters);
@@ -591,14 +594,14 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
         let mut scene = rejoiner([], joined);
         scene.seen.disk.voters = voters;
         assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
-        scene.seen.child = Child::Backoff("exit 101".to_owned());
+        scene.seen.qdrant_process = QdrantProcess::Backoff("exit 101".to_owned());
         acts(&scene.round(), &Action::Wait);
     }
     let mut inside = rejoiner([1, 3], true);
     acts(&inside.round(), &Action::StartMember);
     // If no peer was left out of the new generation, the old Raft state cannot be distinguished from the new one.
     let label = inside.seen.disk.label.as_mut().unwrap();
-    label.rejoin.as_mut().unwrap().left.clear();
+    label.rejoin.as_mut().unwrap().departed_voters.clear();
     assert!(matches!(inside.round().action, Action::StartRejoin { .. }));
 }
 
@@ -607,7 +610,7 @@ fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation()
     let mut scene = rejoiner([1, 3], true);
     let mut inside = crate::scene::qdrant(Some(formed(1, "one")));
     inside.peers = peers([1, 3]);
-    scene.seen.child = crate::scene::running(inside);
+    scene.seen.qdrant_process = crate::scene::running(inside);
     waits(&scene.round(), "is not a voter yet");
     scene.qdrant().cluster_identity = Observed::Known(Some(second()));
     scene.qdrant().is_voter = false;
@@ -627,7 +630,7 @@ fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation()
 #[test]
 fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     let mut scene = rejoining();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
@@ -637,7 +640,7 @@ fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     let mut inside = confirmed(2, second());
     if let Probe::Task { report, .. } = &mut inside {
         report.peer_id = Some(PeerId(1));
-        report.leads = false;
+        report.is_leader = false;
     }
     let mut settled = scene.clone();
     settled.at(2, inside);

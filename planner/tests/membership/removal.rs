@@ -2,7 +2,7 @@
 
 use planner::decision::{Action, Alarm, Decision, DiscardReason, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
-use planner::observation::Child;
+use planner::observation::QdrantProcess;
 use planner::observed::Observed;
 use planner::records::{ClusterIdentity, NodeState, Stage};
 
@@ -22,9 +22,9 @@ fn stopped_in_a_pair() -> Scene {
 }
 
 fn started_again(scene: &mut Scene) {
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::StartMember);
-    scene.seen.child = running(qdrant(Some(formed(1, "one"))));
+    scene.seen.qdrant_process = running(qdrant(Some(formed(1, "one"))));
 }
 
 #[track_caller]
@@ -47,13 +47,13 @@ fn a_consensus_that_stops_is_started_once_more_and_the_second_time_is_final() {
     let mut scene = Scene::member();
     for again in [true, false] {
         scene.qdrant().consensus_stopped = true;
-        acts(&scene.round(), &Action::Kill);
+        acts(&scene.round(), &Action::KillQdrant);
         if again {
             started_again(&mut scene);
             scene.round();
         }
     }
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     kept_without_claiming_a_removal(&scene.wait(LOSS_TIMEOUT * 2));
     scene.seen.disk.collections = false;
     acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
@@ -64,7 +64,7 @@ fn a_stable_period_resets_the_count_of_consensus_stops() {
     let mut scene = Scene::member();
     for _ in 0..5 {
         scene.qdrant().consensus_stopped = true;
-        acts(&scene.round(), &Action::Kill);
+        acts(&scene.round(), &Action::KillQdrant);
         started_again(&mut scene);
         scene.wait(LOSS_TIMEOUT);
     }
@@ -73,12 +73,12 @@ fn a_stable_period_resets_the_count_of_consensus_stops() {
 #[test]
 fn the_only_other_member_is_trusted_after_a_grace_period() {
     let mut scene = stopped_in_a_pair();
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Backoff("back-off".to_owned());
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Backoff("back-off".to_owned());
     kept_for_the_operator(&scene.rounds(10));
     // Qdrant stays stopped even after the other peer becomes unreachable.
     scene.seen.peers.clear();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     kept_for_the_operator(&scene.wait(LOSS_TIMEOUT * 2));
 }
 
@@ -86,8 +86,8 @@ fn the_only_other_member_is_trusted_after_a_grace_period() {
 fn qdrant_of_another_generation_is_not_started_again() {
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "uno")));
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.wait(LOSS_TIMEOUT);
     acts(&decision, &Action::Wait);
     assert_eq!(decision.reason, Reason::SeeAlarm);
@@ -98,7 +98,7 @@ fn qdrant_of_another_generation_is_not_started_again() {
 fn a_peer_that_has_not_joined_yet_does_not_count_as_removed() {
     let mut scene = Scene::member().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     for n in [2, 3] {
         let mut other = report(n, NodeState::Member, Some(id(1, "one")));
         other.peers = [PeerId(2), PeerId(3)].into();
@@ -106,7 +106,7 @@ fn a_peer_that_has_not_joined_yet_does_not_count_as_removed() {
     }
     acts(&scene.wait(LOSS_TIMEOUT), &Action::Wait);
     scene.seen.disk.joined = true;
-    acts(&scene.wait(LOSS_TIMEOUT), &Action::Kill);
+    acts(&scene.wait(LOSS_TIMEOUT), &Action::KillQdrant);
 }
 
 #[test]
@@ -128,16 +128,16 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
         if lists_us {
             other.peers.insert(PeerId(1));
         }
-        (other.leads, other.complete) = (true, complete);
+        (other.is_leader, other.is_fully_replicated) = (true, complete);
         probe(other, cluster_identity)
     };
     let cluster_identity = || Some(formed(1, "one"));
     let mut scene = stopped_in_a_pair();
-    acts(&scene.round(), &Action::Kill);
+    acts(&scene.round(), &Action::KillQdrant);
     started_again(&mut scene);
     scene.qdrant().consensus_stopped = true;
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     for no_grant in [
         leader(false, false, cluster_identity()),
         leader(true, true, cluster_identity()),
@@ -226,5 +226,5 @@ fn a_peer_that_a_majority_stops_listing_is_suspended_immediately_and_killed_late
     say(&mut scene, true);
     assert!(!scene.rounds(2).suspend, "the others list the peer again");
     say(&mut scene, false);
-    acts(&scene.rounds(3), &Action::Kill);
+    acts(&scene.rounds(3), &Action::KillQdrant);
 }

@@ -1,10 +1,10 @@
 //! Tests which tasks get an operator's remedy, and when it is refused.
 
-use planner::membership::memory::{MustNotRun, TaskMemory};
+use planner::membership::memory::{MembershipState, MustNotRun};
 use planner::membership::rescue::{may_apply, may_quarantine_collection, may_release, targets};
 use planner::observation::Probe;
 use planner::records::{
-    CrashCause, HoldMark, NodeReport, NodeState, RaftEntry, RaftEntryId, Remedy,
+    CrashCause, NodeReport, NodeState, RaftEntry, RaftEntryId, Remedy, StoppedForClaim,
 };
 
 use crate::scene::{Scene, entry, id, probe, record, report, task};
@@ -13,7 +13,7 @@ const ENTRY: RaftEntryId = RaftEntryId { index: 20, term: 3 };
 
 fn serving(n: u8, commit: u64) -> NodeReport {
     let mut report = report(n, NodeState::Member, Some(id(1, "one")));
-    (report.serves, report.details.commit) = (true, Some(commit));
+    (report.is_serving, report.details.commit_index) = (true, Some(commit));
     report
 }
 
@@ -21,7 +21,7 @@ fn serving(n: u8, commit: u64) -> NodeReport {
 fn exited(n: u8, entry: Option<RaftEntryId>) -> NodeReport {
     let mut report = serving(n, ENTRY.index);
     let operation = "update_collection".to_owned();
-    report.serves = false;
+    report.is_serving = false;
     report.details.rescue.cause = Some(CrashCause {
         collection: Some("c".into()),
         entry: entry.map(|id| RaftEntry { id, operation }),
@@ -110,10 +110,10 @@ fn a_collection_is_quarantined_only_if_it_fails_to_load_without_its_replicas() {
 #[test]
 fn a_remedy_does_not_restart_a_fenced_peer() {
     let restarts = |verdict: fn(String) -> MustNotRun| {
-        let mut memory = TaskMemory::default();
-        memory.verdict = Some(verdict(String::new()));
+        let mut memory = MembershipState::default();
+        memory.must_not_run = Some(verdict(String::new()));
         memory.allow_restart();
-        memory.verdict.is_none()
+        memory.must_not_run.is_none()
     };
     assert!(restarts(MustNotRun::Stopped));
     assert!(!restarts(MustNotRun::Removed) && !restarts(MustNotRun::Broken));
@@ -123,7 +123,7 @@ fn a_remedy_does_not_restart_a_fenced_peer() {
 fn a_task_is_not_released_while_the_claimed_generation_may_exist() {
     let refusal = |change: fn(&mut Scene)| {
         let mut scene = Scene::member();
-        scene.seen.disk.label.as_mut().unwrap().held = Some(HoldMark {
+        scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(StoppedForClaim {
             task: task(2),
             claim: id(2, "two"),
         });

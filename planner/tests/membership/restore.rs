@@ -2,11 +2,11 @@
 
 use planner::decision::{Action, Alarm, NotReady, Phase, Reason};
 use planner::ids::PeerId;
-use planner::observation::{Child, Disk, Probe};
+use planner::observation::{Disk, Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    ClaimMark, ClaimMode, ClaimOutcome, ClusterIdentity, ControllerOrders, DataLabel, FORMAT,
-    Grant, GrantKind, NodeState, Stage,
+    Admission, AdmissionKind, ClaimMode, ClaimOutcome, ClusterIdentity, ControllerOrders,
+    DataLabel, FORMAT, NodeState, OwnRecoveryClaim, Stage,
 };
 
 use crate::scene::{
@@ -38,29 +38,29 @@ fn claimant() -> Scene {
     let mut claim = entry("two", None);
     claim.claim.mode = ClaimMode::Restore;
     scene.store().generations.insert(2, claim);
-    scene.seen.child = running(qdrant(None));
-    scene.qdrant().leads = true;
+    scene.seen.qdrant_process = running(qdrant(None));
+    scene.qdrant().is_leader = true;
     scene
 }
 
 /// A member of generation 2 that would be ready if the restore were finished.
 fn member() -> Scene {
     let cluster_identity = ClusterIdentity {
-        complete: true,
+        reached_initial_size: true,
         ..second()
     };
     let mut scene = Scene::empty().disk(Stage::Member, &cluster_identity);
     scene.seen.disk.collections = true;
     scene.record_formed(&formed(1, "one"));
     scene.record_formed(&cluster_identity);
-    scene.seen.child = running(qdrant(Some(cluster_identity)));
+    scene.seen.qdrant_process = running(qdrant(Some(cluster_identity)));
     scene.qdrant().orders = Observed::Known(ControllerOrders {
         format: FORMAT,
-        grant: Some(Grant {
-            kind: GrantKind::Serve,
+        admission: Some(Admission {
+            kind: AdmissionKind::Serve,
             task: task(1),
         }),
-        leaving: None,
+        drain: None,
     });
     scene
 }
@@ -146,7 +146,7 @@ fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_time
 #[test]
 fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     let mut restores = claimant();
-    acts(&restores.rounds(COMPLETE), &Action::Form);
+    acts(&restores.rounds(COMPLETE), &Action::FormGeneration);
     let mut gone = restores.clone();
     gone.store().backups = Some(false);
     assert!(abandons(&gone.round(), 2));
@@ -158,13 +158,13 @@ fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     assert!(abandons(&founds.round(), 1));
 
     gone.seen.disk = Disk::EMPTY;
-    gone.seen.child = Child::Stopped;
+    gone.seen.qdrant_process = QdrantProcess::Stopped;
     let there = gone.store().generations.get_mut(&2).unwrap();
     there.outcome = Some(abandoned());
     let claim = Action::Claim {
         number: 3,
         previous: Some(id(1, "one")),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
     };
     acts(&gone.wait(CLAIM_TIMEOUT), &claim);
 }
@@ -185,13 +185,13 @@ fn a_restore_claim_is_not_formed_in_manual_restore_mode() {
 fn no_task_serves_until_the_restore_is_recorded_as_finished() {
     for restored in [unknown(), Observed::Known(false)] {
         let mut scene = member();
-        scene.qdrant().restored = restored;
+        scene.qdrant().is_restore_finished = restored;
         let decision = scene.rounds(3);
         assert_eq!(decision.ready, Err(NotReady::Restoring));
         acts(&decision, &Action::Wait);
     }
     let mut scene = member();
-    scene.qdrant().restored = Observed::Known(true);
+    scene.qdrant().is_restore_finished = Observed::Known(true);
     let decision = scene.round();
     assert_eq!(decision.ready, Ok(()));
     acts(&decision, &Action::FinishRestore);
@@ -211,14 +211,14 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     let mut scene = member();
     scene.seen.disk.label.as_mut().unwrap().restore = false;
     acts(&scene.round(), &Action::Wait);
-    scene.qdrant().leads = true;
+    scene.qdrant().is_leader = true;
     // The task is alone, but the cluster already reached its initial size in the past.
     let told = ClusterIdentity {
-        complete: true,
+        reached_initial_size: true,
         restore: false,
         ..second()
     };
-    acts(&scene.round(), &Action::Publish(told.clone()));
+    acts(&scene.round(), &Action::PublishIdentity(told.clone()));
     scene.qdrant().cluster_identity = Observed::Known(Some(told));
     acts(&scene.round(), &Action::Wait);
 }
@@ -227,14 +227,14 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
 #[test]
 fn a_finished_restore_stays_finished() {
     let mut scene = member();
-    scene.qdrant().restored = Observed::Known(true);
+    scene.qdrant().is_restore_finished = Observed::Known(true);
     acts(&scene.round(), &Action::FinishRestore);
     scene.seen.disk.label.as_mut().unwrap().restore = false;
-    scene.seen.disk.served = true;
-    scene.qdrant().restored = unknown();
+    scene.seen.disk.was_ready = true;
+    scene.qdrant().is_restore_finished = unknown();
     assert_eq!(scene.round().ready, Ok(()));
     scene.memory = Default::default();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(scene.round().ready, Ok(()));
 }
 
@@ -243,15 +243,15 @@ fn a_finished_restore_stays_finished() {
 #[test]
 fn readiness_from_an_earlier_generation_does_not_apply_during_a_restore() {
     let children = [
-        Child::Stopped,
-        Child::Running(unknown()),
+        QdrantProcess::Stopped,
+        QdrantProcess::Running(unknown()),
         running(qdrant(None)),
     ];
     for child in children {
         let mut scene = member();
         scene.memory.ready = true;
-        scene.seen.disk.served = true;
-        scene.seen.child = child;
+        scene.seen.disk.was_ready = true;
+        scene.seen.qdrant_process = child;
         assert_eq!(scene.round().ready, Err(NotReady::Restoring));
         scene.seen.disk.label = Some(DataLabel::of(&second(), Stage::Joining));
         assert_eq!(scene.round().ready, Err(NotReady::Restoring));
@@ -277,8 +277,8 @@ fn a_joiner_records_the_unfinished_restore_in_its_data_label() {
     };
     acts(&scene.round(), &join);
     let mut scene = scene.disk(Stage::Joining, &second());
-    scene.seen.child = running(qdrant(None));
-    acts(&scene.round(), &Action::Settle(second()));
+    scene.seen.qdrant_process = running(qdrant(None));
+    acts(&scene.round(), &Action::RecordMembership(second()));
 }
 
 #[test]
@@ -287,10 +287,10 @@ fn a_formed_restore_is_settled_and_published_with_its_restore_flag() {
     scene.rounds(COMPLETE);
     let outcome = ClaimOutcome::Formed(second());
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(outcome);
-    acts(&scene.round(), &Action::Settle(second()));
+    acts(&scene.round(), &Action::RecordMembership(second()));
     let mut scene = scene.disk(Stage::Member, &second());
     scene.memory.verified = true;
-    acts(&scene.round(), &Action::Publish(second()));
+    acts(&scene.round(), &Action::PublishIdentity(second()));
 }
 
 #[test]
@@ -298,14 +298,14 @@ fn survivors_inherit_an_unfinished_restore_but_not_a_finished_one() {
     for restore in [true, false] {
         let label = DataLabel {
             restore,
-            recovery_claim: Some(ClaimMark {
+            recovery_claim: Some(OwnRecoveryClaim {
                 claim: id(3, "three"),
                 previous: id(2, "two"),
                 survivors: [(PeerId(1), task(1))].into(),
                 missing: Default::default(),
-                commit: 9,
-                begun: true,
-                behind: Default::default(),
+                commit_index: 9,
+                raft_was_reset: true,
+                stale_peers: Default::default(),
             }),
             ..DataLabel::of(&second(), Stage::Member)
         };

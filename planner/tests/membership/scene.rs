@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision};
 use planner::ids::{GenerationId, PeerId, TaskId};
-use planner::membership::memory::{ElapsedTime, TaskMemory};
-use planner::observation::{Child, Disk, Dns, Generation, Observation, Probe, Qdrant, Store};
+use planner::membership::memory::{ElapsedTime, MembershipState};
+use planner::observation::{
+    Disk, Dns, Generation, Observation, Probe, Qdrant, QdrantProcess, Store,
+};
 use planner::observed::Observed;
 use planner::records::{
     Claim, ClaimMode, ClaimOutcome, ClusterIdentity, ControllerOrders, DataLabel, FORMAT,
@@ -51,10 +53,10 @@ pub fn formed(number: u64, token: &str) -> ClusterIdentity {
         store_id: "store".into(),
         generation: id(number, token),
         previous: (number > 1).then(|| id(number - 1, "one")),
-        founder: PeerId(1),
-        complete: false,
+        bootstrapper: PeerId(1),
+        reached_initial_size: false,
         survivors: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     }
 }
@@ -72,14 +74,14 @@ pub fn entry(token: &str, outcome: Option<ClaimOutcome>) -> Generation {
         claim: Claim {
             format: FORMAT,
             token: token.into(),
-            mode: ClaimMode::Found,
+            mode: ClaimMode::Bootstrap,
             task: task(9),
             uri: "http://10.0.0.9:6335".to_owned(),
             previous: None,
             stack: None,
             survivors: Default::default(),
             missing: Default::default(),
-            behind: Default::default(),
+            stale_peers: Default::default(),
         },
         lease: Some(1),
         outcome,
@@ -110,15 +112,15 @@ pub fn report(n: u8, state: NodeState, generation: Option<GenerationId>) -> Node
         generation,
         quarantined: false,
         uri: format!("http://10.0.0.{n}:6335"),
-        leads: false,
+        is_leader: false,
         verified: state == NodeState::Member,
         peers: BTreeSet::new(),
         peer_id: None,
-        serves: false,
+        is_serving: false,
         zone: None,
-        hears: BTreeSet::new(),
-        complete: false,
-        backup: None,
+        reachable_peers: BTreeSet::new(),
+        is_fully_replicated: false,
+        running_backup: None,
         details: NodeDetails::default(),
     }
 }
@@ -138,7 +140,7 @@ pub fn confirmed(n: u8, cluster_identity: ClusterIdentity) -> Probe {
         NodeState::Member,
         Some(cluster_identity.generation.clone()),
     );
-    report.leads = true;
+    report.is_leader = true;
     probe(report, Some(cluster_identity))
 }
 
@@ -146,29 +148,29 @@ pub fn confirmed(n: u8, cluster_identity: ClusterIdentity) -> Probe {
 pub fn qdrant(cluster_identity: Option<ClusterIdentity>) -> Qdrant {
     Qdrant {
         peer_id: PeerId(1),
-        leads: false,
+        is_leader: false,
         has_leader: true,
         is_voter: true,
         peers: [PeerId(1)].into(),
         consensus_stopped: false,
         ready: true,
         cluster_identity: Observed::Known(cluster_identity),
-        commits: None,
-        commit: 2,
+        can_commit: None,
+        commit_index: 2,
         orders: Observed::Known(ControllerOrders::default()),
-        restored: Observed::Unknown("not asked for".to_owned()),
+        is_restore_finished: Observed::Unknown("not asked for".to_owned()),
     }
 }
 
-pub fn running(qdrant: Qdrant) -> Child {
-    Child::Running(Observed::Known(qdrant))
+pub fn running(qdrant: Qdrant) -> QdrantProcess {
+    QdrantProcess::Running(Observed::Known(qdrant))
 }
 
 /// The planner's inputs: its settings, its state between iterations, and the next observation.
 #[derive(Clone, Debug)]
 pub struct Scene {
     pub settings: Settings,
-    pub memory: TaskMemory,
+    pub memory: MembershipState,
     pub seen: Observation,
     begun: bool,
 }
@@ -185,15 +187,15 @@ impl Scene {
                 adopt_fresh: false,
                 ready_peers: 3,
                 heartbeat: Duration::from_secs(5),
-                gap: Duration::from_secs(20),
-                sleep: SLEEP,
+                max_iteration_gap: Duration::from_secs(20),
+                freeze_threshold: SLEEP,
                 claim_timeout: CLAIM_TIMEOUT,
                 loss_timeout: LOSS_TIMEOUT,
                 dns_settle: SETTLE,
                 quorum_recovery: true,
                 restore: true,
             },
-            memory: TaskMemory::default(),
+            memory: MembershipState::default(),
             seen: Observation {
                 disk: Disk::EMPTY,
                 store: Observed::Known(Store {
@@ -201,9 +203,9 @@ impl Scene {
                     backups: Some(false),
                     ..Store::default()
                 }),
-                dns: Dns::Arrived([address(1)].into()),
+                dns: Dns::Resolved([address(1)].into()),
                 peers: [].into(),
-                child: Child::Stopped,
+                qdrant_process: QdrantProcess::Stopped,
                 crash_loop: None,
             },
             begun: false,
@@ -225,7 +227,7 @@ impl Scene {
         let mut scene = Self::empty().disk(Stage::Member, &cluster_identity);
         scene.seen.disk.collections = true;
         scene.record_formed(&cluster_identity);
-        scene.seen.child = running(qdrant(Some(cluster_identity)));
+        scene.seen.qdrant_process = running(qdrant(Some(cluster_identity)));
         scene
     }
 
@@ -287,7 +289,7 @@ impl Scene {
     /// Lists these tasks and this one in DNS.
     pub fn listed(&mut self, others: impl IntoIterator<Item = u8>) {
         let all = others.into_iter().chain([1]).map(address).collect();
-        self.seen.dns = Dns::Arrived(all);
+        self.seen.dns = Dns::Resolved(all);
     }
 
     pub fn dns_fails(&mut self) {
@@ -308,17 +310,17 @@ impl Scene {
     }
 
     pub fn qdrant(&mut self) -> &mut Qdrant {
-        match &mut self.seen.child {
-            Child::Running(Observed::Known(qdrant)) => qdrant,
+        match &mut self.seen.qdrant_process {
+            QdrantProcess::Running(Observed::Known(qdrant)) => qdrant,
             other => panic!("Qdrant does not respond in this scene: {other:?}"),
         }
     }
 
-    /// Runs one iteration after the process was paused for `asleep`.
-    pub fn after(&mut self, asleep: Duration) -> Decision {
+    /// Runs one iteration after the process was paused for `frozen_for`.
+    pub fn after(&mut self, frozen_for: Duration) -> Decision {
         let passed = ElapsedTime {
-            time: asleep,
-            asleep,
+            time: frozen_for,
+            frozen_for,
         };
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }
@@ -327,7 +329,7 @@ impl Scene {
     pub fn held_up(&mut self, time: Duration) -> Decision {
         let passed = ElapsedTime {
             time,
-            asleep: Duration::ZERO,
+            frozen_for: Duration::ZERO,
         };
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }

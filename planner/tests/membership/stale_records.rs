@@ -7,7 +7,7 @@ use std::time::Duration;
 use planner::destruction::Refused;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::membership::stale_records::{
-    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record, may_stop_task,
+    GRACE_PERIOD, HeartbeatWatch, RemovalEvidence, may_remove_record, may_stop_task,
 };
 use planner::names::{ShardId, ShardRef};
 use planner::observation::{Generation, Probe, Store};
@@ -38,10 +38,10 @@ fn formed() -> ClusterIdentity {
         store_id: "store".into(),
         generation: generation(1),
         previous: None,
-        founder: PeerId(1),
-        complete: true,
+        bootstrapper: PeerId(1),
+        reached_initial_size: true,
         survivors: BTreeSet::new(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
         restore: false,
     }
 }
@@ -64,14 +64,14 @@ fn store(heartbeat: u64) -> Store {
     let claim = Claim {
         format: FORMAT,
         token: "one".into(),
-        mode: ClaimMode::Found,
+        mode: ClaimMode::Bootstrap,
         task: "founder".into(),
         uri: "http://10.0.0.1:6335".to_owned(),
         previous: None,
         stack: None,
         survivors: Default::default(),
         missing: Default::default(),
-        behind: Default::default(),
+        stale_peers: Default::default(),
     };
     let generation = Generation {
         claim,
@@ -89,7 +89,7 @@ fn store(heartbeat: u64) -> Store {
         members: [(task(), member(heartbeat))].into(),
         own_heartbeat_seen: true,
         backups: Some(false),
-        ended: None,
+        clean_shutdown: None,
     }
 }
 
@@ -103,15 +103,15 @@ fn answering(as_task: &str) -> Probe {
         generation: None,
         quarantined: false,
         uri: "http://10.0.0.9:6335".to_owned(),
-        leads: false,
+        is_leader: false,
         verified: false,
         peers: BTreeSet::new(),
         peer_id: None,
-        serves: false,
+        is_serving: false,
         zone: None,
-        hears: BTreeSet::new(),
-        complete: false,
-        backup: None,
+        reachable_peers: BTreeSet::new(),
+        is_fully_replicated: false,
+        running_backup: None,
         details: Default::default(),
     };
     Probe::Task {
@@ -136,7 +136,7 @@ impl Case {
     fn good() -> Self {
         Self {
             record: member(7),
-            still: LOSS * PATIENCE,
+            still: LOSS * GRACE_PERIOD,
             store: Observed::Known(store(7)),
             cluster_identity: Observed::Known(Some(formed())),
             listed: Observed::Known([PeerId(1), PeerId(2)].into()),
@@ -148,12 +148,12 @@ impl Case {
     fn evidence(&self) -> RemovalEvidence<'_> {
         RemovalEvidence {
             record: &self.record,
-            still: self.still,
+            unchanged_for: self.still,
             store: &self.store,
             cluster_identity: &self.cluster_identity,
-            listed: &self.listed,
-            commits: &self.commits,
-            there: &self.there,
+            raft_peers: &self.listed,
+            can_commit: &self.commits,
+            probe: &self.there,
         }
     }
 
@@ -241,7 +241,7 @@ fn a_record_ages_only_while_store_reads_are_fresh() {
         |heartbeats: &mut HeartbeatWatch, heartbeat: u64, moves: bool, step: Option<Duration>| {
             own += u64::from(moves);
             heartbeats.observe(step, &Observed::Known(store(heartbeat)), Some(own));
-            heartbeats.still_for(patience, 4).len()
+            heartbeats.unchanged_for(patience, 4).len()
         };
     assert_eq!(sweep(&mut heartbeats, 7, true, None), 0);
     for expected in [0, 0, 0, 1] {
@@ -266,7 +266,7 @@ fn a_record_ages_only_while_store_reads_are_fresh() {
         assert_eq!(sweep(&mut heartbeats, 8, true, Some(STEP)), expected);
     }
     heartbeats.observe(Some(STEP), &unknown(), None);
-    assert_eq!(heartbeats.still_for(patience, 4), []);
+    assert_eq!(heartbeats.unchanged_for(patience, 4), []);
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn records_are_removed_in_small_batches_oldest_first() {
     }
     (3..6).for_each(|own| look(&mut heartbeats, &all, own));
     let first: Vec<TaskId> = heartbeats
-        .still_for(STEP, 2)
+        .unchanged_for(STEP, 2)
         .into_iter()
         .map(|(task, ..)| task)
         .collect();

@@ -1,8 +1,8 @@
 //! Tests stores that were wiped or replaced, or that received a late write from before a wipe.
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
-use planner::destruction::{may_discard, may_form};
-use planner::observation::Child;
+use planner::destruction::{may_discard, may_form_generation};
+use planner::observation::QdrantProcess;
 use planner::records::{ClaimOutcome, NodeState, Stage};
 
 use crate::scene::{
@@ -12,7 +12,7 @@ use crate::scene::{
 
 fn restarting() -> Scene {
     let mut scene = Scene::member();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene
 }
 
@@ -55,7 +55,7 @@ fn data_does_not_start_beside_a_generation_that_it_does_not_follow() {
 fn a_partly_recreated_record_of_our_own_is_completed_not_abandoned() {
     let mut scene = Scene::member();
     scene.store().generations.insert(1, entry("one", None));
-    acts(&scene.round(), &Action::Recreate(formed(1, "one")));
+    acts(&scene.round(), &Action::RecreateRecords(formed(1, "one")));
     scene.qdrant().has_leader = false;
     acts(&scene.round(), &Action::Wait);
 }
@@ -80,10 +80,10 @@ fn an_outcome_that_names_another_claim_forms_nothing() {
     let mut scene = Scene::claimant();
     scene.store().generations.insert(1, entry("one", orphan));
     assert!(scene.store().formed().is_none());
-    assert!(scene.store().undecided().is_none());
-    scene.seen.child = running(qdrant(None));
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    assert!(scene.store().open_claim().is_none());
+    scene.seen.qdrant_process = running(qdrant(None));
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let ground = DiscardReason::ClaimAbandoned {
         generation: id(1, "one"),
     };
@@ -125,21 +125,24 @@ fn a_claim_below_a_higher_one_is_abandoned() {
 #[test]
 fn a_claimant_that_never_leads_lets_others_try() {
     let mut scene = Scene::claimant();
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     let decision = scene.wait(LOSS_TIMEOUT - std::time::Duration::from_secs(5));
     acts(&decision, &Action::Wait);
     assert!(decision.renew_lease);
     let decision = scene.rounds(5);
     assert!(matches!(decision.action, Action::Abandon { number: 1, .. }));
     assert!(!decision.renew_lease);
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::FoundingFails(_))));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::BootstrapFails(_)
+    )));
 }
 
 #[test]
 fn formed_is_written_only_for_the_open_claim_of_the_same_store() {
     let scene = Scene::claimant();
     let label = scene.seen.disk.label.clone().unwrap();
-    assert_eq!(may_form(&label, &scene.seen.store), Ok(()));
+    assert_eq!(may_form_generation(&label, &scene.seen.store), Ok(()));
     let refusals: [(&str, &dyn Fn(&mut Scene)); 7] = [
         ("unknown", &Scene::forget_store),
         ("no identity", &|s| s.store().identity = None),
@@ -158,13 +161,16 @@ fn formed_is_written_only_for_the_open_claim_of_the_same_store() {
     for (what, change) in refusals {
         let mut scene = scene.clone();
         change(&mut scene);
-        assert!(may_form(&label, &scene.seen.store).is_err(), "{what}");
+        assert!(
+            may_form_generation(&label, &scene.seen.store).is_err(),
+            "{what}"
+        );
     }
     let second = planner::records::DataLabel {
         previous: Some(id(1, "one")),
         ..label
     };
-    assert!(may_form(&second, &scene.seen.store).is_err());
+    assert!(may_form_generation(&second, &scene.seen.store).is_err());
 }
 
 #[test]
@@ -173,7 +179,7 @@ fn a_stuck_member_does_not_write_to_the_store_for_the_cluster() {
     scene.store().generations.clear();
     for silent in [true, false] {
         scene.qdrant().has_leader = !silent;
-        scene.qdrant().commits = (!silent).then_some(false);
+        scene.qdrant().can_commit = (!silent).then_some(false);
         acts(&scene.round(), &Action::Wait);
     }
 }
@@ -186,8 +192,8 @@ fn a_stuck_member_of_a_wiped_store_is_waited_for_then_freed() {
     scene.store().generations.clear();
     scene.store().identity = None;
     let decision = scene.wait(LOSS_TIMEOUT * 2);
-    acts(&decision, &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&decision, &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     assert_eq!(
         (decision.phase, decision.state),
@@ -214,7 +220,7 @@ fn another_live_generation_frees_a_stuck_member_without_data() {
     );
     scene.memory.verified = true;
     let decision = scene.wait(LOSS_TIMEOUT + std::time::Duration::from_secs(5));
-    acts(&decision, &Action::Kill);
+    acts(&decision, &Action::KillQdrant);
     scene.seen.disk.collections = true;
     assert_ne!(
         scene.round().action,

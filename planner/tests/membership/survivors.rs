@@ -4,9 +4,9 @@
 use planner::decision::{Action, Alarm, Phase};
 use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_claim};
 use planner::ids::PeerId;
-use planner::observation::{Child, Dns, Probe};
+use planner::observation::{Dns, Probe, QdrantProcess};
 use planner::records::{
-    ClaimOutcome, ClusterIdentity, DataLabel, NodeReport, NodeState, RecoveryClaim, RejoinMark,
+    ClaimOutcome, ClusterIdentity, DataLabel, NodeReport, NodeState, PendingRejoin, RecoveryClaim,
     Stage,
 };
 
@@ -26,9 +26,9 @@ fn claims_within(scene: &mut Scene, rounds: u64) -> bool {
 /// Makes peer 2 report that it reset Raft for a failed quorum recovery, with the same commit index as this peer.
 fn begun(report: &mut NodeReport) {
     report.state = NodeState::HoldsData;
-    report.serves = false;
-    report.details.commit = Some(20);
-    report.details.recovery.begun = true;
+    report.is_serving = false;
+    report.details.commit_index = Some(20);
+    report.details.recovery.raft_was_reset = true;
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim(
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
         begun(report);
-        report.details.commit = Some(21);
+        report.details.commit_index = Some(21);
     });
     assert!(!claims_within(&mut scene, COMPLETE));
 }
@@ -60,10 +60,12 @@ fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim(
 fn entries_committed_after_its_own_reinit_do_not_raise_a_claimants_rank() {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
-    scene.seen.child = Child::Stopped;
-    scene.seen.disk.commit = Some(99);
-    assert_eq!(scene.round().commit, Some(20));
-    survivor(&mut scene, 2, |report| report.details.commit = Some(20));
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
+    scene.seen.disk.commit_index = Some(99);
+    assert_eq!(scene.round().commit_index, Some(20));
+    survivor(&mut scene, 2, |report| {
+        report.details.commit_index = Some(20)
+    });
     assert!(
         !claims_within(&mut scene, COMPLETE * 2),
         "peer 2 kept running"
@@ -73,8 +75,8 @@ fn entries_committed_after_its_own_reinit_do_not_raise_a_claimants_rank() {
 /// Generation 2, formed by quorum recovery from peers 1, 2 and 3, of which those in `behind` have stale data.
 fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterIdentity {
     ClusterIdentity {
-        founder: PeerId(founder),
-        behind: peers(behind),
+        bootstrapper: PeerId(founder),
+        stale_peers: peers(behind),
         ..second()
     }
 }
@@ -84,16 +86,16 @@ fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<Peer
     let mut scene = rejoiner([1, 2, 3], true);
     scene.record_formed(formed);
     scene.seen.disk.label = Some(DataLabel {
-        rejoin: Some(RejoinMark {
-            left: peers(4..=6),
-            commit: Some(20),
+        rejoin: Some(PendingRejoin {
+            departed_voters: peers(4..=6),
+            commit_index: Some(20),
         }),
         ..DataLabel::of(formed, Stage::Joining)
     });
     scene.seen.disk.peer_id = Some(PeerId(us));
     let mut qdrant = crate::scene::qdrant(Some(formed.clone()));
     qdrant.peers = peers(1..=3);
-    scene.seen.child = crate::scene::running(qdrant);
+    scene.seen.qdrant_process = crate::scene::running(qdrant);
     scene.seen.peers.clear();
     for (n, peer) in (2..).zip((1..=3).filter(|peer| *peer != us)) {
         let mut there = confirmed(n, formed.clone());
@@ -134,7 +136,7 @@ fn replicas_are_dropped_only_in_favour_of_members_stable_for_two_heartbeats() {
     let mut scene = rejoiner([1, 3], true);
     let mut inside = crate::scene::qdrant(Some(second()));
     inside.peers = peers([1, 3]);
-    scene.seen.child = crate::scene::running(inside);
+    scene.seen.qdrant_process = crate::scene::running(inside);
     let founder = scene.seen.peers.get(&address(3)).cloned().unwrap();
     for _ in 0..8 {
         scene.at(3, Probe::Unreachable);
@@ -153,7 +155,7 @@ fn a_survivor_with_stale_data_rejoins_last() {
     let mut scene = rejoining();
     let formed = with_behind(3, [1]);
     scene.record_formed(&formed);
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     waits(&scene.round(), "surviving task task-2 to rejoin first");
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
@@ -166,14 +168,14 @@ fn a_survivor_with_stale_data_rejoins_last() {
 /// The peer that formed generation 2 has died before peers 1 and 2 could rejoin.
 fn claimant_lost() -> Scene {
     let mut scene = rejoining();
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.at(3, Probe::Unreachable);
     scene.listed([2]);
     survivor(&mut scene, 2, |report| {
         report.state = NodeState::HoldsData;
-        report.serves = false;
+        report.is_serving = false;
         report.details.quorum_lost = false;
-        report.details.commit = Some(18);
+        report.details.commit_index = Some(18);
     });
     scene
 }
@@ -215,15 +217,15 @@ fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
         ("the other is ahead", &|s| {
             survivor(s, 2, |report| {
                 report.state = NodeState::HoldsData;
-                report.serves = false;
-                report.details.commit = Some(21);
+                report.is_serving = false;
+                report.details.commit_index = Some(21);
             });
         }),
         ("we have tried to rejoin", &|s| {
             s.seen.disk.label = Some(DataLabel {
-                rejoin: Some(RejoinMark {
-                    left: peers(4..=6),
-                    commit: Some(20),
+                rejoin: Some(PendingRejoin {
+                    departed_voters: peers(4..=6),
+                    commit_index: Some(20),
                 }),
                 ..DataLabel::of(&second(), Stage::Joining)
             });
@@ -249,9 +251,9 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
     scene.seen.disk.label = Some(DataLabel::of(&second(), Stage::Member));
     let mut qdrant = crate::scene::qdrant(Some(second()));
     qdrant.peers = peers([1, 3]);
-    qdrant.commits = Some(false);
-    qdrant.commit = 30;
-    scene.seen.child = crate::scene::running(qdrant);
+    qdrant.can_commit = Some(false);
+    qdrant.commit_index = 30;
+    scene.seen.qdrant_process = crate::scene::running(qdrant);
     let claim = (0..COMPLETE * 2)
         .map(|_| scene.round())
         .find(claims_recovery)
@@ -277,7 +279,7 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
 /// Makes peer 2, which has priority over this peer, report why it cannot start the quorum recovery.
 fn cannot(scene: &mut Scene, why: Option<&str>) {
     survivor(scene, 2, |report| {
-        report.details.commit = Some(21);
+        report.details.commit_index = Some(21);
         report.details.recovery.cannot_claim = why.map(str::to_owned);
     });
 }
@@ -304,7 +306,7 @@ fn one_iteration_without_the_cannot_claim_report_resets_that_timer() {
         ("it can", &|s| cannot(s, None)),
         ("its response is lost", &|s| s.at(2, Probe::Unreachable)),
         ("it reports no commit index", &|s| {
-            survivor(s, 2, |report| report.details.commit = None);
+            survivor(s, 2, |report| report.details.commit_index = None);
         }),
     ];
     for (what, interrupt) in interruptions {
@@ -325,7 +327,7 @@ fn a_survivor_reports_why_it_cannot_claim() {
         ("the store cannot be read", &Scene::forget_store),
         ("DNS", &|s| s.seen.dns = Dns::Failed("SERVFAIL".to_owned())),
         ("does not report its peers", &|s| {
-            s.seen.child = Child::Running(unknown());
+            s.seen.qdrant_process = QdrantProcess::Running(unknown());
         }),
     ];
     for (what, trouble) in troubles {
@@ -349,12 +351,12 @@ fn a_survivor_reports_why_it_cannot_claim() {
 fn after_a_failed_claim_the_task_lets_other_survivors_try() {
     let mut scene = claimant(true);
     survivor(&mut scene, 4, |_| {});
-    acts(&scene.round(), &Action::Kill);
-    scene.seen.child = Child::Stopped;
+    acts(&scene.round(), &Action::KillQdrant);
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     let last = scene.rounds(COMPLETE * 3);
     assert!(matches!(last.action, Action::Abandon { number: 2, .. }));
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.at(4, Probe::Unreachable);
     let decision = scene.round();
     assert!(
@@ -372,20 +374,20 @@ fn after_a_failed_claim_the_task_lets_other_survivors_try() {
 #[test]
 fn a_survivor_with_a_hung_qdrant_reports_it_and_takes_part() {
     let mut scene = half_lost();
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     let decision = scene.rounds(COMPLETE + 2);
     assert!(decision.quorum_lost);
-    assert_eq!(decision.commit, Some(20), "the commit index on disk");
+    assert_eq!(decision.commit_index, Some(20), "the commit index on disk");
     // A task with a hung Qdrant reports no quorum loss while the reachable peers could still be a majority.
     let mut scene = half_lost();
     survivor(&mut scene, 4, |_| {});
-    scene.seen.child = Child::Running(unknown());
+    scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     assert!(!scene.rounds(COMPLETE * 2).quorum_lost);
     // A healthy survivor does not wait for the hung one forever.
     let mut scene = half_lost();
     survivor(&mut scene, 2, |report| {
-        report.serves = false;
-        report.details.commit = Some(21);
+        report.is_serving = false;
+        report.details.commit_index = Some(21);
         report.details.recovery.cannot_claim =
             Some("the local Qdrant does not report its peers".to_owned());
     });
@@ -399,7 +401,7 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
     scene.qdrant().peers = peers(1..=7);
     survivor(&mut scene, 7, |report| {
         report.state = NodeState::HoldsData;
-        report.details.commit = Some(10);
+        report.details.commit_index = Some(10);
         report.details.recovery.cannot_claim =
             Some("this peer is not a member of the generation".to_owned());
     });
@@ -434,7 +436,7 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
         survivors: survivors(),
     };
     survivor(&mut scene, 3, |report| {
-        report.details.recovery.claims = Some(claims.clone())
+        report.details.recovery.open_claim = Some(claims.clone())
     });
     acts(&scene.round(), &Action::StopForClaim(hold()));
     // A claim is ignored if its predecessor is a different generation, or if it does not list this peer.
@@ -450,7 +452,7 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
         },
     ] {
         survivor(&mut scene, 3, |report| {
-            report.details.recovery.claims = Some(word.clone())
+            report.details.recovery.open_claim = Some(word.clone())
         });
         assert!(!matches!(scene.round().action, Action::StopForClaim(_)));
     }
@@ -459,8 +461,8 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
 #[test]
 fn being_stopped_for_a_claim_survives_a_restart() {
     let mut scene = held();
-    scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
-    scene.seen.child = Child::Stopped;
+    scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(hold());
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.forget_store();
     // Without the store, DNS alone normally lets a restarted member start Qdrant, but not during a quorum recovery.
     let decision = scene.rounds(9);
@@ -475,7 +477,7 @@ fn being_stopped_for_a_claim_survives_a_restart() {
 fn a_stopped_survivor_resumes_only_when_the_claim_can_never_be_formed() {
     let label = |scene: &Scene| {
         let mut label = scene.seen.disk.label.clone().unwrap();
-        label.held = Some(hold());
+        label.stopped_for_claim = Some(hold());
         label
     };
     let scene = held();
@@ -503,7 +505,7 @@ fn a_stopped_survivor_resumes_only_when_the_claim_can_never_be_formed() {
 fn failed() -> Scene {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
-    scene.seen.child = Child::Stopped;
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene
 }
 
@@ -568,8 +570,8 @@ fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
     let mut mark = claimant(false);
     let label = mark.seen.disk.label.as_mut().unwrap();
     label.recovery_claim.as_mut().unwrap().survivors.clear();
-    acts(&mark.round(), &Action::Kill);
-    mark.seen.child = Child::Stopped;
+    acts(&mark.round(), &Action::KillQdrant);
+    mark.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = mark.rounds(5);
     acts(&decision, &Action::Wait);
     assert!(alarmed(
@@ -582,7 +584,7 @@ fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
 fn raft_is_not_reset_if_its_term_shows_that_the_peer_was_admitted() {
     let mut scene = rejoiner([1, 3], true);
     let label = scene.seen.disk.label.as_mut().unwrap();
-    label.rejoin.as_mut().unwrap().left.clear();
+    label.rejoin.as_mut().unwrap().departed_voters.clear();
     let mark = label.rejoin.clone().unwrap();
     assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
     scene.seen.disk.term = id(2, "two").first_term();

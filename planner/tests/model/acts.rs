@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use planner::observation::Disk;
 use planner::records::{
-    Claim, ClaimMark, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, RejoinMark,
-    Stage,
+    Claim, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, OwnRecoveryClaim,
+    PendingRejoin, Stage,
 };
 
 use crate::steps::How;
@@ -32,7 +32,7 @@ impl World {
                 let token = Token(self.token('t'));
                 let generation = GenerationId { number, token };
                 let restore = mode == ClaimMode::Restore;
-                let label = DataLabel::founding(store_id, generation, previous, restore);
+                let label = DataLabel::bootstrapping(store_id, generation, previous, restore);
                 self.claim(i, label, how);
             }
             Action::ClaimRecovery {
@@ -45,14 +45,17 @@ impl World {
             } => {
                 let token = Token(self.token('t'));
                 if let Some(label) = self.tasks[i].disk.label.clone() {
-                    let mark = ClaimMark {
+                    let mark = OwnRecoveryClaim {
                         claim: GenerationId { number, token },
                         previous,
                         survivors,
                         missing,
-                        commit,
-                        behind,
-                        begun: label.recovery_claim.as_ref().is_some_and(|mark| mark.begun),
+                        commit_index: commit,
+                        stale_peers: behind,
+                        raft_was_reset: label
+                            .recovery_claim
+                            .as_ref()
+                            .is_some_and(|mark| mark.raft_was_reset),
                     };
                     if self.passed_over(i, &mark) {
                         self.broken =
@@ -68,7 +71,7 @@ impl World {
             Action::StartReinit => self.start_reinit(i),
             Action::StopForClaim(held) => {
                 if let Some(label) = &mut self.tasks[i].disk.label {
-                    label.held = Some(held);
+                    label.stopped_for_claim = Some(held);
                 }
                 self.tasks[i].stop();
             }
@@ -99,19 +102,19 @@ impl World {
                 };
                 self.write(i, Write::Outcome(number, outcome), how);
             }
-            Action::Form => self.form(i, how),
-            Action::Settle(formed) => self.settle(i, &formed),
-            Action::StartFounder => self.start(i),
+            Action::FormGeneration => self.form(i, how),
+            Action::RecordMembership(formed) => self.settle(i, &formed),
+            Action::StartBootstrap => self.start(i),
             Action::StartMember => self.start_member(i),
             Action::StartJoiner { formed, via, .. } => self.join(i, &formed, host(via)),
-            Action::Publish(formed) => {
+            Action::PublishIdentity(formed) => {
                 let group = self.tasks[i].group.filter(|_| self.commits(i));
                 if let Some(group) = group {
                     self.groups[group].cluster_identity = Some(formed);
                     self.groups[group].commit += 1;
                 }
             }
-            Action::Recreate(formed) => {
+            Action::RecreateRecords(formed) => {
                 // Recreating a generation's records takes two writes, and any other step may happen between them.
                 if !intent.half {
                     if self.identify(i, &formed.store_id).as_ref() == Some(&formed.store_id) {
@@ -124,7 +127,7 @@ impl World {
                 } else {
                     let number = formed.generation.number;
                     let outcome = ClaimOutcome::Formed(ClusterIdentity {
-                        complete: false,
+                        reached_initial_size: false,
                         ..formed
                     });
                     self.write(i, Write::Outcome(number, outcome), how);
@@ -136,7 +139,7 @@ impl World {
                 }
             }
             Action::RequestRaftSnapshot => panic!("only the health check requests one"),
-            Action::Kill => self.tasks[i].stop(),
+            Action::KillQdrant => self.tasks[i].stop(),
             Action::Discard(ground) => {
                 let store = self.store_view(&self.tasks[i]);
                 let task = &mut self.tasks[i];
@@ -169,7 +172,7 @@ impl World {
             .as_mut()
             .and_then(|s| s.recovery_claim.as_mut())
         {
-            mark.begun = self.sabotage != Sabotage::Unmarked;
+            mark.raft_was_reset = self.sabotage != Sabotage::Unmarked;
         }
         let (Some(old), Some(peer)) = (task.group, task.disk.peer_id) else {
             return;
@@ -217,9 +220,9 @@ impl World {
             .is_some_and(|s| s.rejoin.is_some() && s.generation == formed.generation);
         if !again {
             task.disk.label = Some(DataLabel {
-                rejoin: Some(RejoinMark {
-                    left: disk.voters.difference(&formed.survivors).copied().collect(),
-                    commit: disk.commit,
+                rejoin: Some(PendingRejoin {
+                    departed_voters: disk.voters.difference(&formed.survivors).copied().collect(),
+                    commit_index: disk.commit_index,
                 }),
                 restore: formed.restore && disk.label.as_ref().is_some_and(|s| s.restore),
                 ..DataLabel::of(formed, Stage::Joining)
@@ -302,14 +305,14 @@ impl World {
         Claim {
             format: FORMAT,
             token: id.token.clone(),
-            mode: label.map_or(ClaimMode::Found, DataLabel::mode),
+            mode: label.map_or(ClaimMode::Bootstrap, DataLabel::mode),
             task: self.tasks[i].id(),
             uri: self.tasks[i].uri(),
             previous: previous.cloned(),
             stack: None,
             survivors,
             missing: mark.map(|m| m.missing.clone()).unwrap_or_default(),
-            behind: mark.map(|m| m.behind.clone()).unwrap_or_default(),
+            stale_peers: mark.map(|m| m.stale_peers.clone()).unwrap_or_default(),
         }
     }
 
@@ -322,7 +325,7 @@ impl World {
         }
         label.store_id = store_id;
         self.tasks[i].disk.label = Some(label.clone());
-        if let Some((id, previous)) = label.claims() {
+        if let Some((id, previous)) = label.claimed_generation() {
             let claim = self.claim_of(i, id, previous);
             self.write(i, Write::Claim(id.number, claim), how);
         }
@@ -335,7 +338,7 @@ impl World {
             return;
         };
         let store = self.store_view(task);
-        if destruction::may_form(label, &store).is_err() {
+        if destruction::may_form_generation(label, &store).is_err() {
             return;
         }
         let Some(formed) = label.claimed(SERVICE, peer_id) else {
@@ -360,7 +363,7 @@ impl World {
         let label = self.tasks[i].disk.label.as_mut();
         match label.map(|label| (destruction::may_restart_after_claim(label, &store), label)) {
             Some((Err(_), _)) => return,
-            Some((Ok(()), label)) => label.held = None,
+            Some((Ok(()), label)) => label.stopped_for_claim = None,
             None => {}
         }
         // The other tasks have not yet observed this task serving.
@@ -495,7 +498,7 @@ impl World {
     fn left_out(&self, formed: &ClusterIdentity, late: bool) -> bool {
         // If the recovering task was paused between its decision and the write, treat the write as delayed.
         let mut founders = self.tasks.iter();
-        let founder = founders.find(|task| task.disk.peer_id == Some(formed.founder));
+        let founder = founders.find(|task| task.disk.peer_id == Some(formed.bootstrapper));
         let late = late || founder.is_none_or(|task| task.steady < STEADY);
         self.tasks.iter().enumerate().any(|(i, task)| {
             let label = task.disk.label.as_ref();
@@ -516,19 +519,19 @@ impl World {
 
     /// Whether this task starts a quorum recovery ahead of a survivor with a higher commit index. A survivor is exempt
     /// if it has reported for the whole loss timeout that it cannot start the recovery.
-    fn passed_over(&self, i: usize, mark: &ClaimMark) -> bool {
-        let waited = self.tasks[i].memory.deferred >= TICK * u32::from(LOSS_TIMEOUT);
+    fn passed_over(&self, i: usize, mark: &OwnRecoveryClaim) -> bool {
+        let waited = self.tasks[i].memory.others_cannot_claim_for >= TICK * u32::from(LOSS_TIMEOUT);
         let further = |task: &crate::world::Task| {
             let label = task.disk.label.as_ref();
             let of_it = label.is_some_and(|s| s.generation == mark.previous);
             let begun = label
                 .and_then(|s| s.recovery_claim.as_ref())
-                .map(|mark| mark.commit);
+                .map(|mark| mark.commit_index);
             let named = task
                 .disk
                 .peer_id
                 .is_some_and(|peer| mark.survivors.contains_key(&peer));
-            of_it && named && begun.unwrap_or(task.commit) > mark.commit
+            of_it && named && begun.unwrap_or(task.commit) > mark.commit_index
         };
         let mut others = self
             .tasks

@@ -13,7 +13,9 @@ const CONVERGENCE_TICKS: u8 = 60;
 /// Whether the alarm tells an operator what is blocking the cluster, rather than just reporting progress.
 fn names(alarm: &Alarm) -> bool {
     match alarm {
-        Alarm::QuorumRecovery { .. } | Alarm::ClusterLost { .. } | Alarm::Adrift { .. } => false,
+        Alarm::QuorumRecovery { .. } | Alarm::ClusterLost { .. } | Alarm::NotAMember { .. } => {
+            false
+        }
         Alarm::QuorumLost { next, .. } => next.contains("automatic quorum recovery is blocked: "),
         _ => true,
     }
@@ -226,9 +228,9 @@ impl World {
                 task.disk.collections,
                 task.disk.quarantined,
                 task.steady,
-                task.memory.silence.lasted(),
-                task.memory.silence.hindrance(),
-                task.memory.no_commit,
+                task.memory.all_unreachable.lasted(),
+                task.memory.all_unreachable.reset_reason(),
+                task.memory.without_commit_for,
                 task.alarms.0,
             );
         }

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use planner::observation::{
-    Child, Disk, Dns, Generation, Observation, Probe, Qdrant, ReadCleanShutdown, Store,
+    Disk, Dns, Generation, Observation, ObservedCleanShutdown, Probe, Qdrant, QdrantProcess, Store,
 };
 use planner::observed::Observed;
 use planner::records::{
-    ClaimOutcome, ControllerOrders, DataLabel, FORMAT, Grant, GrantKind, NodeDetails, NodeReport,
-    NodeState,
+    Admission, AdmissionKind, ClaimOutcome, ControllerOrders, DataLabel, FORMAT, NodeDetails,
+    NodeReport, NodeState,
 };
 
 use crate::world::{DnsMode, Group, Restore, SERVICE, Sabotage, Shared, Task, World, host, ip};
 
 impl Shared {
     /// The clean-shutdown record of the highest formed generation, as the entrypoint would read it.
-    pub fn ended(&self) -> Option<ReadCleanShutdown> {
+    pub fn ended(&self) -> Option<ObservedCleanShutdown> {
         let mut claims = self.claims.iter().rev();
         let number = claims.find_map(|(number, claim)| match self.outcomes.get(number) {
             Some(ClaimOutcome::Formed(formed)) if formed.generation.token == claim.token => {
@@ -24,8 +24,8 @@ impl Shared {
             }
             _ => None,
         })?;
-        Some(ReadCleanShutdown {
-            end: self.ends.get(number)?.clone(),
+        Some(ObservedCleanShutdown {
+            record: self.ends.get(number)?.clone(),
             is_newest: self.backups,
         })
     }
@@ -37,7 +37,7 @@ impl World {
         let dns = self.dns(task);
         let store = self.store_view(task);
         let mut addresses: BTreeSet<u8> = BTreeSet::new();
-        if let Dns::Arrived(listed) = &dns {
+        if let Dns::Resolved(listed) = &dns {
             addresses.extend(listed.iter().map(|address| host(*address)));
         }
         if let Observed::Known(store) = &store {
@@ -56,13 +56,13 @@ impl World {
         Observation {
             disk: Disk {
                 voters: voters.into_iter().flat_map(|v| v.keys().copied()).collect(),
-                commit: task.group.map(|_| task.commit),
+                commit_index: task.group.map(|_| task.commit),
                 ..task.disk.clone()
             },
             store,
             dns,
             peers,
-            child: self.child(i),
+            qdrant_process: self.child(i),
             crash_loop: None,
         }
     }
@@ -73,7 +73,7 @@ impl World {
             DnsMode::Frozen(listed) => listed.clone(),
             DnsMode::Fails => return Dns::Failed("SERVFAIL".to_owned()),
         };
-        Dns::Arrived(listed.into_iter().map(ip).collect())
+        Dns::Resolved(listed.into_iter().map(ip).collect())
     }
 
     /// The store as this task reads it.
@@ -105,7 +105,7 @@ impl World {
             members,
             own_heartbeat_seen: own.is_some_and(|own| own.heartbeat == task.heartbeat),
             backups: Some(files.backups && self.sabotage != Sabotage::Blind),
-            ended: files.ended(),
+            clean_shutdown: files.ended(),
         })
     }
 
@@ -128,20 +128,20 @@ impl World {
             generation: task.generation.clone(),
             quarantined: task.disk.quarantined,
             uri: task.uri(),
-            leads: task.leads,
+            is_leader: task.leads,
             verified: task.memory.verified,
             peers: match group {
                 Some(group) if is_member => self.groups[group].voters.keys().copied().collect(),
                 _ => BTreeSet::new(),
             },
             peer_id: task.disk.peer_id,
-            serves: task.up,
+            is_serving: task.up,
             zone: None,
-            hears: BTreeSet::new(),
-            complete: task.leads && self.commits(i),
-            backup: None,
+            reachable_peers: BTreeSet::new(),
+            is_fully_replicated: task.leads && self.commits(i),
+            running_backup: None,
             details: NodeDetails {
-                commit: match self.sabotage {
+                commit_index: match self.sabotage {
                     Sabotage::NoRank => Some(0),
                     _ => task.reported_commit,
                 },
@@ -156,36 +156,36 @@ impl World {
                 .filter(|_| is_member)
                 .and_then(|group| self.groups[group].cluster_identity.clone()),
             // The modeled controller admits every task.
-            orders: group.map(|_| allowed(from, GrantKind::Join)),
+            orders: group.map(|_| allowed(from, AdmissionKind::Join)),
         }
     }
 
-    fn child(&self, i: usize) -> Child {
+    fn child(&self, i: usize) -> QdrantProcess {
         let task = &self.tasks[i];
         let (true, Some(group), Some(peer_id)) = (task.up, task.group, task.disk.peer_id) else {
-            return Child::Stopped;
+            return QdrantProcess::Stopped;
         };
         let group = &self.groups[group];
         let commits = self.commits(i);
         let is_voter = group.voters.contains_key(&peer_id);
         let label = task.disk.label.as_ref().filter(|label| label.restore);
-        let restored = match label {
+        let is_restore_finished = match label {
             Some(label) => Observed::Known(self.restored(group, label)),
             None => Observed::Unknown("not asked for".to_owned()),
         };
-        Child::Running(Observed::Known(Qdrant {
+        QdrantProcess::Running(Observed::Known(Qdrant {
             peer_id,
-            leads: task.leads && is_voter,
+            is_leader: task.leads && is_voter,
             has_leader: task.leads || commits,
             is_voter,
             peers: group.voters.keys().copied().collect(),
             consensus_stopped: !is_voter,
             ready: true,
             cluster_identity: Observed::Known(group.cluster_identity.clone()),
-            commits: task.probe_commit.then_some(commits),
-            commit: task.commit,
-            orders: Observed::Known(allowed(task, GrantKind::Serve)),
-            restored,
+            can_commit: task.probe_commit.then_some(commits),
+            commit_index: task.commit,
+            orders: Observed::Known(allowed(task, AdmissionKind::Serve)),
+            is_restore_finished,
         }))
     }
 }
@@ -202,25 +202,25 @@ impl World {
             generation: generation.clone(),
             backup: None,
             collections: BTreeMap::new(),
-            older: Default::default(),
-            bad: Default::default(),
-            tries: 0,
-            given_up: BTreeSet::new(),
+            fallback_backups: Default::default(),
+            corrupt_collections: Default::default(),
+            attempts: 0,
+            abandoned: BTreeSet::new(),
             finished,
-            accepted: None,
+            loss_accepted_by: None,
         };
         record.is_finished_for(label)
     }
 }
 
-fn allowed(task: &Task, kind: GrantKind) -> ControllerOrders {
+fn allowed(task: &Task, kind: AdmissionKind) -> ControllerOrders {
     ControllerOrders {
         format: FORMAT,
-        grant: Some(Grant {
+        admission: Some(Admission {
             kind,
             task: task.id(),
         }),
-        leaving: None,
+        drain: None,
     }
 }
 

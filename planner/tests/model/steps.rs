@@ -230,7 +230,10 @@ impl World {
         let task = &mut self.tasks[i];
         let time = TICK * u32::from(task.since);
         // A task that had no iteration in a tick counts as paused for that tick.
-        let passed = ElapsedTime { time, asleep: time };
+        let passed = ElapsedTime {
+            time,
+            frozen_for: time,
+        };
         task.since = 0;
         let mut decision = planner::decide(&settings, &mut task.memory, passed, &seen);
         if sabotage == Sabotage::NoFence
@@ -242,7 +245,7 @@ impl World {
             && matches!(decision.reason, planner::decision::Reason::Superseded(_))
             && !task.up
         {
-            decision.action = Action::StartFounder;
+            decision.action = Action::StartBootstrap;
         }
         task.has_decided = true;
         task.steady = (task.steady + 1).min(STEADY);
@@ -254,12 +257,12 @@ impl World {
         task.probe_commit = decision.probe_commit;
         task.quorum_lost = decision.quorum_lost;
         task.recovery = decision.recovery.clone();
-        task.reported_commit = decision.commit;
+        task.reported_commit = decision.commit_index;
         task.ready = decision.ready.is_ok();
         // The catch-all alarm would hide the lack of progress that the search is meant to find.
         decision
             .alarms
-            .retain(|alarm| !matches!(alarm, Alarm::Adrift { .. }));
+            .retain(|alarm| !matches!(alarm, Alarm::NotAMember { .. }));
         task.alarms = LastAlarms(decision.alarms);
         let proven = seen
             .peers
@@ -281,7 +284,12 @@ impl World {
         if decision.renew_lease && self.may_write(i) {
             let task = &mut self.tasks[i];
             task.lease = (task.lease + 1) % 4;
-            if let Some((claim, _)) = task.disk.label.as_ref().and_then(|s| s.claims()) {
+            if let Some((claim, _)) = task
+                .disk
+                .label
+                .as_ref()
+                .and_then(|s| s.claimed_generation())
+            {
                 self.store.leases.insert(claim.number, task.lease);
             }
         }
@@ -382,17 +390,18 @@ impl World {
         }
     }
 
-    /// Whether the task is the only voter of a serving, uncontested generation, as `may_end` requires.
+    /// Whether the task is the only voter of a serving, uncontested generation, as `may_record_clean_shutdown` requires.
     fn may_shut_down_cleanly(&self, i: usize) -> bool {
         let task = &self.tasks[i];
         let (Some(group), Some(label)) = (task.group, &task.disk.label) else {
             return false;
         };
-        let undisputed =
-            label.recovery_claim.is_none() && label.rejoin.is_none() && label.held.is_none();
+        let undisputed = label.recovery_claim.is_none()
+            && label.rejoin.is_none()
+            && label.stopped_for_claim.is_none();
         let store = self.store_view(task);
         let first = store.known().is_some_and(|store| {
-            store.undecided().is_none()
+            store.open_claim().is_none()
                 && store.formed().map(|formed| &formed.generation) == Some(&label.generation)
         });
         let alone = self.groups[group].voters.len() == 1 && self.commits(i);
@@ -414,7 +423,7 @@ impl World {
             peer,
             task: id.clone(),
         };
-        label.ended = (sabotage != Sabotage::Undead).then_some(end.backup);
+        label.final_backup = (sabotage != Sabotage::Undead).then_some(end.backup);
         task.stop();
         task.intent = None;
         self.store.backups = true;
@@ -513,8 +522,8 @@ fn writes(action: &Action) -> bool {
             | Action::ClaimRecovery { .. }
             | Action::RepeatClaim
             | Action::Abandon { .. }
-            | Action::Form
-            | Action::Recreate(_)
+            | Action::FormGeneration
+            | Action::RecreateRecords(_)
     )
 }
 

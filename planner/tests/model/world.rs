@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use planner::decision::{Action, Alarm};
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
-use planner::membership::memory::TaskMemory;
+use planner::membership::memory::MembershipState;
 use planner::observation::Disk;
 use planner::records::{
     Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, MemberRecord, NodeState,
@@ -101,7 +101,7 @@ pub struct Task {
     pub group: Option<usize>,
     pub up: bool,
     pub leads: bool,
-    pub memory: TaskMemory,
+    pub memory: MembershipState,
     pub state: NodeState,
     pub generation: Option<GenerationId>,
     pub probe_commit: bool,
@@ -246,7 +246,7 @@ impl World {
             group: None,
             up: false,
             leads: false,
-            memory: TaskMemory::default(),
+            memory: MembershipState::default(),
             state: NodeState::Empty,
             generation: None,
             probe_commit: false,
@@ -278,9 +278,9 @@ impl World {
             adopt_fresh: false,
             ready_peers: self.tasks.len(),
             heartbeat: TICK,
-            gap: TICK * 3 / 2,
+            max_iteration_gap: TICK * 3 / 2,
             // Suspending Qdrant is not modeled, so no pause is long enough to trigger it.
-            sleep: Duration::MAX,
+            freeze_threshold: Duration::MAX,
             claim_timeout: TICK * u32::from(CLAIM_TIMEOUT),
             loss_timeout: TICK * u32::from(loss),
             dns_settle: TICK * 2,

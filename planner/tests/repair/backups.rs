@@ -4,7 +4,7 @@ use planner::repair::action::{Purpose, RepairAction};
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::waiting::Waiting;
+use planner::repair::wait_reason::WaitReason;
 use planner::repair::{RepairPlan, plan_repairs};
 
 use super::guards::{FOUR, ONE, THREE, TWO, good, hold, may, shard, unhold};
@@ -13,7 +13,7 @@ use super::guards::{FOUR, ONE, THREE, TWO, good, hold, may, shard, unhold};
 fn unbalanced() -> ClusterView {
     let mut view = good();
     view.peers.remove(&THREE);
-    view.wanted_tasks = Some(3);
+    view.desired_tasks = Some(3);
     hold(&mut view, 1, TWO, true);
     view
 }
@@ -30,27 +30,30 @@ fn zone_spreading_and_rebalancing_wait_for_a_backup_or_a_disaster_recovery() {
     for (mut view, spreads) in [(crowded, true), (unbalanced(), false)] {
         let planned = plan(&view).actions.remove(0);
         assert!(matches!(planned.action, RepairAction::MoveReplica { .. }));
-        assert_eq!(matches!(planned.purpose, Purpose::Spread { .. }), spreads);
+        assert_eq!(
+            matches!(planned.purpose, Purpose::SpreadOverZones { .. }),
+            spreads
+        );
         view.service.backing_up = true;
         let held = plan(&view);
         assert_eq!(held.actions, []);
-        assert_eq!(held.waiting_on, [Waiting::Backup]);
-        (view.service.backing_up, view.service.recovery_first) = (false, true);
+        assert_eq!(held.waiting_on, [WaitReason::Backup]);
+        (view.service.backing_up, view.service.defers_rebalancing) = (false, true);
         let held = plan(&view);
         assert_eq!(held.actions, []);
-        assert_eq!(held.waiting_on, [Waiting::DisasterRecovery]);
+        assert_eq!(held.waiting_on, [WaitReason::DisasterRecovery]);
     }
 }
 
 #[test]
 fn repairs_and_drains_do_not_wait_for_a_backup_or_a_disaster_recovery() {
     let mut view = unbalanced();
-    (view.service.backing_up, view.service.recovery_first) = (true, true);
+    (view.service.backing_up, view.service.defers_rebalancing) = (true, true);
     let mut short = view.clone();
     unhold(&mut short, 0, TWO);
     let planned = plan(&short).actions.remove(0);
     assert!(matches!(planned.action, RepairAction::Replicate { .. }));
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.peers.get_mut(&ONE).unwrap().draining = true;
     let drain = RepairAction::MoveReplica {
         shard: shard(0),
         from: ONE,

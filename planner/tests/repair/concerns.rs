@@ -6,9 +6,9 @@ use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
+use planner::repair::alarms::{AlarmSubject, RepairAlarm, RepairAlarms};
 use planner::repair::cluster_view::{ClusterView, Pause};
-use planner::repair::concerns::{Concern, ConcernSubject, Concerns};
-use planner::repair::liveness::{DeathWitness, Liveness};
+use planner::repair::liveness::{DeathEvidence, Liveness};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{RepairPlan, plan_repairs};
@@ -37,20 +37,20 @@ fn shard() -> ShardRef {
 }
 
 struct Monitor {
-    concerns: Concerns,
+    concerns: RepairAlarms,
     memory: ControllerMemory,
 }
 
 impl Monitor {
     fn new() -> Self {
         Self {
-            concerns: Concerns::default(),
+            concerns: RepairAlarms::default(),
             memory: ControllerMemory::default(),
         }
     }
 
     /// Observes the simulated cluster for this many seconds and returns the resulting alarms.
-    fn see(&mut self, sim: &Sim, seconds: u64) -> Vec<Concern> {
+    fn see(&mut self, sim: &Sim, seconds: u64) -> Vec<RepairAlarm> {
         self.see_view(&sim.settings, &sim.view(PeerId(1)), seconds)
     }
 
@@ -59,7 +59,7 @@ impl Monitor {
         settings: &ControllerSettings,
         view: &ClusterView,
         seconds: u64,
-    ) -> Vec<Concern> {
+    ) -> Vec<RepairAlarm> {
         for _ in 0..seconds {
             self.memory.observe(settings, ROUND, view);
             let plan: RepairPlan = plan_repairs(settings, &self.memory, view);
@@ -85,8 +85,8 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
         all.remove(&CollectionName::from("c"));
     }
     for (witness, raised) in [
-        (DeathWitness::NotInDns, false),
-        (DeathWitness::AddressTaken, true),
+        (DeathEvidence::NotInDns, false),
+        (DeathEvidence::AddressTaken, true),
     ] {
         view.peers.get_mut(&PeerId(3)).unwrap().liveness = Liveness::Dead {
             witnesses: [witness].into(),
@@ -94,7 +94,7 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
         };
         let grace_period = sim.settings.grace_period.as_secs();
         let alarms = Monitor::new().see_view(&sim.settings, &view, grace_period + 1);
-        let occupied = Concern::Occupied(PeerId(3));
+        let occupied = RepairAlarm::AddressOccupied(PeerId(3));
         assert_eq!(alarms.contains(&occupied), raised, "{witness}: {alarms:?}");
     }
 }
@@ -105,9 +105,9 @@ fn an_unreachable_peer_not_confirmed_dead_raises_an_alarm_until_it_returns() {
     let mut monitor = Monitor::new();
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
-    let long = sim.settings.lost_copy_timeout.as_secs() * 2;
+    let long = sim.settings.lost_replica_timeout.as_secs() * 2;
     assert_eq!(monitor.see(&sim, long - 60), []);
-    let stuck = Concern::Stuck(ConcernSubject::Peer(PeerId(3)));
+    let stuck = RepairAlarm::Stuck(AlarmSubject::Peer(PeerId(3)));
     assert!(monitor.see(&sim, 120).contains(&stuck));
 
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Up;
@@ -143,9 +143,9 @@ fn only_the_transfer_itself_is_reported_as_stuck_while_it_makes_progress() {
     };
     sim.request(&action).unwrap();
     let mut monitor = Monitor::new();
-    let hour = sim.settings.lost_copy_timeout.as_secs() * 4;
+    let hour = sim.settings.lost_replica_timeout.as_secs() * 4;
     assert_eq!(monitor.see(&sim, hour), []);
-    let long = Concern::Stuck(ConcernSubject::Transfer { shard, from, to });
+    let long = RepairAlarm::Stuck(AlarmSubject::Transfer { shard, from, to });
     assert_eq!(monitor.see(&sim, 1), [long]);
 }
 
@@ -156,13 +156,13 @@ fn an_unreadable_cluster_raises_an_alarm_after_the_grace_period() {
     monitor.see(&sim, 1);
     for _ in 0..sim.settings.grace_period.as_secs() {
         assert_eq!(monitor.concerns.alarms(&sim.settings), []);
-        monitor.concerns.blind(ROUND);
+        monitor.concerns.observe_unreadable(ROUND);
     }
     assert_eq!(
         monitor.concerns.alarms(&sim.settings),
-        [Concern::ClusterUnreadable]
+        [RepairAlarm::ClusterUnreadable]
     );
-    let long = sim.settings.sight_timeout.as_secs() + 1;
+    let long = sim.settings.unseen_task_timeout.as_secs() + 1;
     assert_eq!(monitor.see(&sim, long), []);
 }
 
@@ -180,7 +180,7 @@ fn a_failure_that_takes_longer_than_the_maximum_backoff_still_counts() {
     };
     let mut memory = ControllerMemory::default();
     for failures in 1..=3 {
-        memory.begin(&sim.settings, action.clone());
+        memory.record_requested(&sim.settings, action.clone());
         sim.request(&action).unwrap();
         // The transfer runs for twenty minutes, then ends without creating a replica.
         let under_way = sim.view(PeerId(1));
@@ -195,7 +195,7 @@ fn a_failure_that_takes_longer_than_the_maximum_backoff_still_counts() {
             .unwrap()
             .remove(&PeerId(3));
         memory.observe(&sim.settings, ROUND, &sim.view(PeerId(1)));
-        assert_eq!(memory.resting(&action).unwrap().count, failures);
+        assert_eq!(memory.backoff_of(&action).unwrap().count, failures);
     }
 }
 
@@ -212,10 +212,13 @@ fn an_unavailable_shard_raises_an_alarm_after_the_grace_period() {
         collection: "lone".into(),
         shard: ShardId(0),
     };
-    assert_eq!(monitor.see(&sim, 1), [Concern::Unavailable(lone.clone())]);
+    assert_eq!(
+        monitor.see(&sim, 1),
+        [RepairAlarm::ShardUnavailable(lone.clone())]
+    );
     // A recorded loss raises its alarm immediately and replaces the alarm for the unavailable shard.
     sim.losses.insert(lone.clone());
-    assert_eq!(monitor.see(&sim, 1), [Concern::Lost(lone)]);
+    assert_eq!(monitor.see(&sim, 1), [RepairAlarm::ShardLost(lone)]);
 }
 
 #[test]
@@ -234,13 +237,13 @@ fn six_consecutive_failures_raise_an_alarm() {
                 from,
                 to: PeerId(3),
             };
-            monitor.memory.fail(&sim.settings, &action);
+            monitor.memory.record_failure(&sim.settings, &action);
         }
         let plan = plan_repairs(&sim.settings, &monitor.memory, &view);
         let Monitor { concerns, memory } = &mut monitor;
         concerns.observe(&sim.settings, ROUND, &view, memory, &[&plan]);
         let raised = monitor.concerns.alarms(&sim.settings);
-        let fails = Concern::Fails(ConcernSubject::Shard(shard()));
+        let fails = RepairAlarm::Fails(AlarmSubject::Shard(shard()));
         assert_eq!(
             raised.contains(&fails),
             failures >= 6,

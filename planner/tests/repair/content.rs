@@ -9,12 +9,12 @@ use planner::repair::clock_gaps::{ClockGaps, PERMANENT_AFTER};
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::content::{
-    Candidates, Confirmed, PointDigest, STABLE_READS, Tally, Values, agree,
+    Candidates, Confirmed, PointDigest, ReplicaValues, STABLE_READS, Tally, all_replicas_agree,
     one_holder_of_each_value, vote, witnesses,
 };
 use planner::repair::guard::may_rewrite;
 use planner::repair::lineage::Lineage;
-use planner::repair::missing_writes::{MissingData, Ticks};
+use planner::repair::missing_writes::{ClockTicks, MissingData};
 use planner::repair::refusal::Refusal;
 use planner::repair::saved_points::{is_expired, may_put_back};
 use proptest::prelude::*;
@@ -26,7 +26,7 @@ use crate::guards::{
 use crate::missing_writes::lack;
 
 /// One point's hashes on peers 1, 2, …; 0 means that the point is absent.
-pub fn values(hashes: &[u64]) -> Values {
+pub fn values(hashes: &[u64]) -> ReplicaValues {
     let digest = |hash: &u64| {
         (*hash > 0).then(|| PointDigest {
             hash: *hash,
@@ -38,9 +38,10 @@ pub fn values(hashes: &[u64]) -> Values {
 }
 
 /// Simulates one read of points 0, 1, … from all replicas, and returns the points on which they differ.
-fn read(points: &[&[u64]]) -> BTreeMap<u64, Values> {
+fn read(points: &[&[u64]]) -> BTreeMap<u64, ReplicaValues> {
     let all = (0..).zip(points.iter().map(|hashes| values(hashes)));
-    all.filter(|(_, values)| !agree(values)).collect()
+    all.filter(|(_, values)| !all_replicas_agree(values))
+        .collect()
 }
 
 fn tally(points: &[&[u64]]) -> Tally {
@@ -52,7 +53,7 @@ fn tally(points: &[&[u64]]) -> Tally {
 }
 
 /// The ticks of one clock on peers 1, 2, ….
-fn ticks(all: &[u64]) -> BTreeMap<PeerId, Ticks> {
+fn ticks(all: &[u64]) -> BTreeMap<PeerId, ClockTicks> {
     let of = |tick: &u64| {
         (*tick > 0)
             .then_some(((ONE, 0), *tick))
@@ -218,9 +219,9 @@ fn a_point_is_overwritten_only_on_a_marked_replica_that_independent_ones_outvote
         let points = [(&values(hashes), is_saved)];
         may_rewrite(view, (&shard(0), THREE), &witnesses, points)
     };
-    let whole = || Refusal::NotWhole(shard(0));
+    let whole = || Refusal::NotComplete(shard(0));
     let changes: Vec<Change> = vec![
-        (|v| lack(v, THREE, None), Refusal::Target(THREE)),
+        (|v| lack(v, THREE, None), Refusal::TargetIneligible(THREE)),
         (
             |v| {
                 v.service
@@ -246,7 +247,7 @@ fn a_point_is_overwritten_only_on_a_marked_replica_that_independent_ones_outvote
         ),
     ];
     check(&view, |view| may(view, &[1, 1, 2], true), changes);
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    view.peers.get_mut(&TWO).unwrap().draining = true;
     for (hashes, is_saved, expected) in [
         ([1, 1, 2], true, Ok(())),
         ([1, 1, 0], false, Ok(())),

@@ -3,16 +3,16 @@
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
 use planner::records::{
-    Deployments, DrainOrder, DrainReason, Grant, GrantKind, Protection, WantedService,
+    Admission, AdmissionKind, Deployments, DesiredService, DrainOrder, DrainReason, Protection,
 };
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica, Shard};
 use planner::repair::memory::ControllerMemory;
+use planner::repair::peer_capacity::Resource;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
-use planner::repair::room::Resource;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::shortage::{Blocked, Shortage};
+use planner::repair::shortage::{BlockedWork, Shortage};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -36,9 +36,9 @@ fn good() -> ClusterView {
     let like = view.peers[&FOUR].clone();
     view.peers.insert(THREE, like.clone());
     view.peers.insert(FIVE, like);
-    view.service.wanted_revision = Some("app:2".to_owned());
+    view.service.desired_revision = Some("app:2".to_owned());
     view.service.from_ecs = true;
-    view.wanted_tasks = Some(4);
+    view.desired_tasks = Some(4);
     for (id, peer) in &mut view.peers {
         peer.task = Some(task(*id));
         peer.details.revision = Some("app:2".to_owned());
@@ -80,23 +80,23 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
             },
             under_way(0, ONE, FOUR),
         ),
-        (|v| unhold(v, 1, ONE), Refusal::NotWhole(shard(1))),
-        (|v| hold(v, 1, ONE, false), Refusal::NotWhole(shard(1))),
+        (|v| unhold(v, 1, ONE), Refusal::NotComplete(shard(1))),
+        (|v| hold(v, 1, ONE, false), Refusal::NotComplete(shard(1))),
         // A task that is shutting down does not count, and neither do its replicas.
-        (|v| details(v, ONE).ending = true, Refusal::NoReason),
+        (|v| details(v, ONE).is_stopping = true, Refusal::NoReason),
         (
             |v| {
-                details(v, ONE).ending = true;
-                v.wanted_tasks = Some(3);
+                details(v, ONE).is_stopping = true;
+                v.desired_tasks = Some(3);
             },
-            Refusal::NotWhole(shard(0)),
+            Refusal::NotComplete(shard(0)),
         ),
         (
             full_disks,
             Refusal::DoesNotFit(
                 TWO,
                 Shortage {
-                    blocked: Blocked::Drain,
+                    blocked: BlockedWork::Drain,
                     resource: Resource::Disk,
                     shard: shard(0),
                     replicas: 2,
@@ -105,36 +105,36 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
             ),
         ),
         (
-            |v| v.service.orders_unread = Some("timed out".to_owned()),
-            Refusal::OrdersUnread("timed out".to_owned()),
+            |v| v.service.orders_unreadable = Some("timed out".to_owned()),
+            Refusal::OrdersUnreadable("timed out".to_owned()),
         ),
         (
-            |v| v.service.orders.leaving = Some(leaving(FOUR, DrainReason::Surplus)),
-            Refusal::OtherLeaves(task(FOUR)),
+            |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
+            Refusal::OtherTaskDraining(task(FOUR)),
         ),
         // The target revision or desired count is unknown, or gives no reason to drain this task.
-        (|v| v.service.wanted_revision = None, Refusal::NoReason),
+        (|v| v.service.desired_revision = None, Refusal::NoReason),
         (|v| details(v, TWO).revision = None, Refusal::NoReason),
         (
             |v| details(v, TWO).revision = Some("app:2".to_owned()),
             Refusal::NoReason,
         ),
-        (|v| v.wanted_tasks = None, Refusal::NoReason),
-        (|v| v.wanted_tasks = Some(5), Refusal::NoReason),
+        (|v| v.desired_tasks = None, Refusal::NoReason),
+        (|v| v.desired_tasks = Some(5), Refusal::NoReason),
         // The peer belongs to another task, or is unreachable.
         (
             |v| v.peers.get_mut(&TWO).unwrap().task = Some(task(FOUR)),
-            Refusal::Target(TWO),
+            Refusal::TargetIneligible(TWO),
         ),
-        (|v| live(v, TWO, unsure()), Refusal::Target(TWO)),
+        (|v| live(v, TWO, unsure()), Refusal::TargetIneligible(TWO)),
         (|v| drop(v.peers.remove(&TWO)), Refusal::NoSuchPeer(TWO)),
         (
             |v| {
-                v.wanted_tasks = Some(2);
+                v.desired_tasks = Some(2);
                 live(v, THREE, unsure());
                 live(v, FOUR, unsure());
             },
-            Refusal::Voters,
+            Refusal::TooFewVoters,
         ),
     ];
     check(&good(), drain_peer_two, changes);
@@ -152,10 +152,10 @@ fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
     let mut view = good();
     hold(&mut view, 0, FIVE, true);
     live(&mut view, FIVE, unsure());
-    view.wanted_tasks = Some(4);
+    view.desired_tasks = Some(4);
     assert_eq!(drain_peer_two(&view), Ok(()));
     unhold(&mut view, 0, ONE);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
 }
 
 /// If ECS has no capacity for a new task, an old one is drained first, unless that would leave only one replica or
@@ -173,8 +173,8 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     for id in [0, 1] {
         hold(&mut view, id, THREE, true);
     }
-    collection(&mut view).factor = 3;
-    view.wanted_tasks = Some(3);
+    collection(&mut view).replication_factor = 3;
+    view.desired_tasks = Some(3);
     view.service.at_capacity = true;
     check(
         &view,
@@ -186,8 +186,8 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
                 Refusal::NoReason,
             ),
             // Only two of four replicas would remain.
-            (|v| collection(v).factor = 4, Refusal::NoReason),
-            (|v| unhold(v, 0, ONE), Refusal::NotWhole(shard(0))),
+            (|v| collection(v).replication_factor = 4, Refusal::NoReason),
+            (|v| unhold(v, 0, ONE), Refusal::NotComplete(shard(0))),
         ],
     );
     // A rejected protection request also indicates a blocked deployment, but does not guarantee a replacement task.
@@ -195,14 +195,14 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     view.service.at_capacity = false;
     details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
-    collection(&mut view).factor = 2;
+    collection(&mut view).replication_factor = 2;
     assert_eq!(blocked(&view), Ok(()));
     // With two tasks and two replicas, only one replica would remain.
     view.peers.remove(&THREE);
     for id in [0, 1] {
         unhold(&mut view, id, THREE);
     }
-    collection(&mut view).factor = 2;
+    collection(&mut view).replication_factor = 2;
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
 }
 
@@ -210,10 +210,10 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
 fn protected() -> ClusterView {
     let mut view = good();
     for peer in [ONE, TWO, FOUR, FIVE] {
-        details(&mut view, peer).protection = Some(Protection::Held);
+        details(&mut view, peer).protection = Some(Protection::Active);
     }
     view.peers.remove(&THREE);
-    view.wanted_tasks = Some(3);
+    view.desired_tasks = Some(3);
     view
 }
 
@@ -241,7 +241,7 @@ fn draining_a_protected_task_requires_protected_replicas() {
 #[test]
 fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
     let mut view = protected();
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    view.peers.get_mut(&TWO).unwrap().draining = true;
     let shift = |view: &ClusterView| {
         may(
             view,
@@ -271,8 +271,8 @@ fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
 fn ecs_may_stop_a_task_once_it_has_no_replicas() {
     let order = leaving(FOUR, DrainReason::Surplus);
     let mut view = good();
-    view.service.orders.leaving = Some(order.clone());
-    view.peers.get_mut(&FOUR).unwrap().leaving = true;
+    view.service.orders.drain = Some(order.clone());
+    view.peers.get_mut(&FOUR).unwrap().draining = true;
     check(
         &view,
         |view| {
@@ -288,7 +288,7 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
         vec![
             (unread, dark()),
             (resharding, Refusal::CollectionBusy("c".into())),
-            (|v| hold(v, 0, FOUR, false), Refusal::Holds(FOUR, 1)),
+            (|v| hold(v, 0, FOUR, false), Refusal::HoldsReplicas(FOUR, 1)),
             (
                 |v| {
                     let way = transfer(0, ONE, FOUR, LONG);
@@ -297,16 +297,16 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
                 under_way(0, ONE, FOUR),
             ),
             (
-                |v| v.service.orders_unread = Some("timed out".to_owned()),
-                Refusal::OrdersUnread("timed out".to_owned()),
+                |v| v.service.orders_unreadable = Some("timed out".to_owned()),
+                Refusal::OrdersUnreadable("timed out".to_owned()),
             ),
             (
-                |v| v.service.orders.leaving = None,
-                Refusal::NotLeaving(FOUR),
+                |v| v.service.orders.drain = None,
+                Refusal::NotDraining(FOUR),
             ),
             (
-                |v| v.service.orders.leaving = Some(leaving(FIVE, DrainReason::Surplus)),
-                Refusal::NotLeaving(FOUR),
+                |v| v.service.orders.drain = Some(leaving(FIVE, DrainReason::Surplus)),
+                Refusal::NotDraining(FOUR),
             ),
         ],
     );
@@ -317,7 +317,7 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
 fn a_surplus_must_persist_before_a_task_is_drained() {
     let mut view = good();
     details(&mut view, TWO).revision = Some("app:2".to_owned());
-    view.service.complete = true;
+    view.service.reached_initial_size = true;
     let settings = ControllerSettings::default();
     let mut memory = ControllerMemory::default();
     let go = |memory: &ControllerMemory, view: &ClusterView| {
@@ -334,7 +334,7 @@ fn a_surplus_must_persist_before_a_task_is_drained() {
         (4, false),
         (4, true),
     ] {
-        view.wanted_tasks = Some(wanted);
+        view.desired_tasks = Some(wanted);
         memory.observe(&settings, half, &view);
         assert_eq!(go(&memory, &view), expected, "{memory:?}");
     }
@@ -343,7 +343,7 @@ fn a_surplus_must_persist_before_a_task_is_drained() {
 /// Five tasks of one revision, created in the order of their ids, with a desired count of four.
 fn one_revision() -> ClusterView {
     let mut view = good();
-    view.service.complete = true;
+    view.service.reached_initial_size = true;
     for (id, peer) in &mut view.peers {
         peer.details.revision = Some("app:2".to_owned());
         peer.details.created = Some(id.0);
@@ -375,10 +375,10 @@ fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
             primary: "new".to_owned(),
             own: if *id == FIVE { "new" } else { "old" }.to_owned(),
         };
-        peer.details.wanted = Some(WantedService {
+        peer.details.desired_service = Some(DesiredService {
             revision: "app:2".to_owned(),
             tasks: 4,
-            full: false,
+            is_at_capacity: false,
             keeps_unready_tasks: false,
             deployments: Some(deployments),
         });
@@ -402,11 +402,11 @@ fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
         drained.push(order.peer.0);
         order.released = true;
         let mut waiting = view.clone();
-        waiting.service.orders.leaving = Some(order.clone());
+        waiting.service.orders.drain = Some(order.clone());
         for _ in 0..2 {
             memory.observe(&settings, settings.release_timeout, &waiting);
         }
-        memory.begin(&settings, RepairAction::EndDrain(order));
+        memory.record_requested(&settings, RepairAction::EndDrain(order));
     }
     // The controller runs on peer 1.
     assert_eq!(drained, [5, 2, 3, 4, 1, 5]);
@@ -420,22 +420,22 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     details(&mut view, TWO).revision = Some("app:2".to_owned());
     details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
-        let (kind, task) = (GrantKind::Serve, task(FIVE));
-        may(view, RepairAction::Grant(Grant { kind, task }))
+        let (kind, task) = (AdmissionKind::Serve, task(FIVE));
+        may(view, RepairAction::Admit(Admission { kind, task }))
     };
     let mut spared = leaving(FOUR, DrainReason::Surplus);
     spared.released = true;
-    view.service.orders.leaving = Some(spared);
+    view.service.orders.drain = Some(spared);
     check(
         &view,
         serve,
         vec![
             (
-                |v| v.service.orders.leaving = None,
+                |v| v.service.orders.drain = None,
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
-                |v| v.service.orders.leaving = Some(leaving(FOUR, DrainReason::Surplus)),
+                |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
@@ -443,17 +443,17 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
-                |v| v.wanted_tasks = Some(2),
+                |v| v.desired_tasks = Some(2),
                 Refusal::EnoughReady {
                     ready: 3,
-                    wanted: 2,
+                    desired: 2,
                 },
             ),
         ],
     );
     // The new task need not wait in two cases: during a deployment, where ECS stops an old task, and without task
     // protection, where only readiness controls the pace of the update.
-    view.service.orders.leaving = None;
+    view.service.orders.drain = None;
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
     details(&mut view, TWO).revision = Some("app:2".to_owned());
@@ -475,10 +475,10 @@ fn a_last_replica_moves_only_to_a_protected_task() {
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
-    collection(&mut view).factor = 1;
+    collection(&mut view).replication_factor = 1;
     // Peer 1 is protected and empty, so peer 2 may be drained, but its replica may not move to peer 4.
     assert_eq!(drain_peer_two(&view), Ok(()));
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    view.peers.get_mut(&TWO).unwrap().draining = true;
     let shift = |view: &ClusterView, to: PeerId| {
         let (shard, from) = (shard(0), TWO);
         may(view, RepairAction::MoveReplica { shard, from, to })
@@ -492,7 +492,7 @@ fn a_last_replica_moves_only_to_a_protected_task() {
     assert_eq!(shift(&view, FOUR), Ok(()));
     live(&mut view, ONE, unsure());
     assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
-    view.wanted_tasks = Some(1);
+    view.desired_tasks = Some(1);
     assert_eq!(shift(&view, FOUR), Ok(()));
 }
 
@@ -502,7 +502,7 @@ fn the_order_of_a_drained_task_ends_as_soon_as_the_task_is_gone() {
         let mut order = leaving(FOUR, DrainReason::Surplus);
         order.released = released;
         let mut view = one_revision();
-        view.service.orders.leaving = Some(order.clone());
+        view.service.orders.drain = Some(order.clone());
         view.peers.retain(|id, _| !gone || *id != FOUR);
         let ends = planned(&view).contains(&RepairAction::EndDrain(order));
         assert_eq!(ends, released && gone, "released: {released}, gone: {gone}");
@@ -514,12 +514,12 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
     let mut drained_order = leaving(FOUR, DrainReason::Surplus);
     drained_order.released = true;
     let mut view = good();
-    view.service.orders.leaving = Some(drained_order);
-    view.service.complete = true;
-    view.peers.get_mut(&FOUR).unwrap().leaving = true;
+    view.service.orders.drain = Some(drained_order);
+    view.service.reached_initial_size = true;
+    view.peers.get_mut(&FOUR).unwrap().draining = true;
     hold(&mut view, 0, FOUR, true);
     details(&mut view, TWO).revision = Some("app:2".to_owned());
-    let again = || RepairAction::CallBack(leaving(FOUR, DrainReason::Surplus));
+    let again = || RepairAction::RevokeRelease(leaving(FOUR, DrainReason::Surplus));
     let planned = plan_repairs(
         &ControllerSettings::default(),
         &ControllerMemory::default(),
@@ -533,14 +533,14 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
         &view,
         |view| may(view, again()),
         vec![
-            (|v| unhold(v, 0, FOUR), Refusal::NotThere),
+            (|v| unhold(v, 0, FOUR), Refusal::NotFound),
             (
-                |v| v.service.orders.leaving = None,
-                Refusal::NotLeaving(FOUR),
+                |v| v.service.orders.drain = None,
+                Refusal::NotDraining(FOUR),
             ),
             (
-                |v| v.service.orders.leaving = Some(leaving(FOUR, DrainReason::Surplus)),
-                Refusal::NotThere,
+                |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
+                Refusal::NotFound,
             ),
         ],
     );
@@ -550,16 +550,16 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
 #[test]
 fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     let mut view = good();
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    view.peers.get_mut(&TWO).unwrap().draining = true;
     let drop = RepairAction::DropReplica {
         shard: shard(0),
         peer: TWO,
     };
     assert_eq!(
         may(&view, drop.clone()),
-        Err(Refusal::StillWanted(shard(0)))
+        Err(Refusal::StillDesired(shard(0)))
     );
-    details(&mut view, TWO).ending = true;
+    details(&mut view, TWO).is_stopping = true;
     assert_eq!(may(&view, drop), Ok(()));
 }
 
@@ -568,17 +568,17 @@ fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
 #[test]
 fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained() {
     let mut view = good();
-    view.wanted_tasks = Some(1);
+    view.desired_tasks = Some(1);
     view.peers.retain(|peer, _| [TWO, FIVE].contains(peer));
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
     details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
-        let (kind, task) = (GrantKind::Serve, task(FIVE));
-        may(view, RepairAction::Grant(Grant { kind, task }))
+        let (kind, task) = (AdmissionKind::Serve, task(FIVE));
+        may(view, RepairAction::Admit(Admission { kind, task }))
     };
-    assert_eq!(serve(&view), Err(Refusal::Holds(TWO, 2)));
+    assert_eq!(serve(&view), Err(Refusal::HoldsReplicas(TWO, 2)));
     for id in [0, 1] {
         unhold(&mut view, id, TWO);
         hold(&mut view, id, FIVE, true);
@@ -632,7 +632,7 @@ fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_mis
     unhold(&mut view, 0, TWO);
     unhold(&mut view, 1, TWO);
     hold(&mut view, 1, THREE, true);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
     for peer in [TWO, THREE, FOUR, FIVE] {
         disk(&mut view, peer, GIB);
     }
@@ -641,7 +641,7 @@ fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_mis
     unhold(&mut view, 0, ONE);
     hold(&mut view, 0, TWO, true);
     disk(&mut view, ONE, GIB);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
 }
 
 /// ECS would stop an old task for each new ready one, until the shard has no replica left.
@@ -652,8 +652,8 @@ fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_
     for peer in view.peers.values_mut() {
         peer.details.protection = None;
     }
-    let (kind, task) = (GrantKind::Serve, task(FIVE));
-    let serve = RepairAction::Grant(Grant { kind, task });
+    let (kind, task) = (AdmissionKind::Serve, task(FIVE));
+    let serve = RepairAction::Admit(Admission { kind, task });
     assert_eq!(may(&view, serve.clone()), Ok(()));
     resize(&mut view, Some(19 * GIB));
     let refusal = may(&view, serve);
@@ -666,7 +666,7 @@ fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_
 #[test]
 fn a_replica_beyond_the_replication_factor_must_fit_too() {
     let mut view = good();
-    collection(&mut view).factor = 1;
+    collection(&mut view).replication_factor = 1;
     assert_eq!(drain_peer_two(&view), Ok(()));
     full_disks(&mut view);
     assert!(matches!(
@@ -686,7 +686,7 @@ pub fn resize(view: &mut ClusterView, bytes: Option<u64>) {
 fn update_of_full_tasks(bytes: Option<u64>) -> ClusterView {
     let mut view = update_to(100 * GIB);
     view.peers.remove(&FOUR);
-    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(3));
+    (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(3));
     unhold(&mut view, 1, TWO);
     for (id, peer) in [(0, FIVE), (1, FIVE), (1, THREE)] {
         hold(&mut view, id, peer, true);
@@ -703,8 +703,8 @@ fn a_drain_waives_the_reserve_for_negligible_replicas_that_fit() {
     let refused = |result| matches!(result, Err(Refusal::DoesNotFit(..)));
     let mut view = update_of_full_tasks(Some(MIB));
     assert_eq!(drain_peer_two(&view), Ok(()));
-    view.service.orders.leaving = Some(leaving(TWO, DrainReason::Revision));
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
+    view.service.orders.drain = Some(leaving(TWO, DrainReason::Revision));
+    view.peers.get_mut(&TWO).unwrap().draining = true;
     let (shard, from, to) = (shard(0), TWO, THREE);
     assert_eq!(
         planned(&view),
@@ -764,8 +764,8 @@ fn an_accepted_drain_finishes_on_tight_disks() {
         }
         accepted += 1;
         let order = leaving(TWO, DrainReason::Revision);
-        view.service.orders.leaving = Some(order);
-        view.peers.get_mut(&TWO).unwrap().leaving = true;
+        view.service.orders.drain = Some(order);
+        view.peers.get_mut(&TWO).unwrap().draining = true;
         for _ in 0..4 {
             let actions = planned(&view);
             let [action @ RepairAction::MoveReplica { from: TWO, .. }] = &actions[..] else {
@@ -782,8 +782,8 @@ fn an_accepted_drain_finishes_on_tight_disks() {
 #[test]
 fn a_drain_keeps_the_room_it_needs_while_an_arrived_replica_is_not_measured() {
     let mut view = good();
-    view.peers.get_mut(&TWO).unwrap().leaving = true;
-    view.service.orders.leaving = Some(leaving(TWO, DrainReason::Revision));
+    view.peers.get_mut(&TWO).unwrap().draining = true;
+    view.service.orders.drain = Some(leaving(TWO, DrainReason::Revision));
     // Each disk keeps a reserve of 2 GiB. Shard 1 can only go to peer 5, which has room for one shard.
     for (peer, free) in [(ONE, 0), (THREE, 0), (FOUR, 6 * GIB), (FIVE, 5 * GIB)] {
         disk(&mut view, peer, free);
@@ -814,7 +814,7 @@ fn a_drain_keeps_the_room_it_needs_while_an_arrived_replica_is_not_measured() {
 #[test]
 fn stopping_an_old_task_resumes_an_update_in_which_no_task_can_be_drained() {
     let mut view = update_of_full_tasks(Some(5 * GIB));
-    view.service.complete = true;
+    view.service.reached_initial_size = true;
     for peer in [ONE, TWO, THREE] {
         let drain = RepairAction::Drain(leaving(peer, DrainReason::Revision));
         assert!(matches!(may(&view, drain), Err(Refusal::DoesNotFit(..))));

@@ -15,7 +15,7 @@ impl Sim {
     /// Updates task protection, and stops the drained task.
     pub fn step_ecs(&mut self) {
         self.protect();
-        let released = self.orders.leaving.clone().filter(|entry| entry.released);
+        let released = self.orders.drain.clone().filter(|entry| entry.released);
         if let Some(leaving) = released
             && let Some(entry) = self.peers.get(&leaving.peer)
             && entry.task == Task::Up
@@ -41,10 +41,10 @@ impl Sim {
         if !self.protects {
             return;
         }
-        if let Some(leaving) = self.orders.leaving.as_ref().filter(|entry| entry.released) {
+        if let Some(leaving) = self.orders.drain.as_ref().filter(|entry| entry.released) {
             self.protected.remove(&leaving.peer);
         }
-        let drained = self.orders.leaving.iter().find(|entry| entry.released);
+        let drained = self.orders.drain.iter().find(|entry| entry.released);
         let drained = drained.map(|entry| entry.peer);
         let asking: Vec<PeerId> = self
             .peers
@@ -71,7 +71,7 @@ impl Sim {
     pub fn protection(&self, peer: PeerId) -> Option<Protection> {
         self.protects
             .then(|| match (self.protected.contains(&peer), self.refuses()) {
-                (true, _) => Protection::Held,
+                (true, _) => Protection::Active,
                 (false, true) => Protection::Blocked,
                 (false, false) => Protection::Off,
             })

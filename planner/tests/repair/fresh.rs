@@ -28,11 +28,11 @@ fn one_other() -> ClusterView {
 }
 
 fn ends(view: &mut ClusterView, peer: PeerId) {
-    view.peers.get_mut(&peer).unwrap().details.ending = true;
+    view.peers.get_mut(&peer).unwrap().details.is_stopping = true;
 }
 
 fn released(view: &mut ClusterView, peer: PeerId) {
-    view.service.orders.leaving = Some(DrainOrder {
+    view.service.orders.drain = Some(DrainOrder {
         task: "t".into(),
         peer,
         why: DrainReason::Surplus,
@@ -50,14 +50,14 @@ fn a_dead_peers_replica_is_dropped_only_if_another_is_not_about_to_stop() {
         &one_other(),
         |view| may(view, drop.clone()),
         vec![
-            (|v| ends(v, TWO), Refusal::LastCopy(shard(0))),
-            (|v| released(v, TWO), Refusal::LastCopy(shard(0))),
-            (|v| live(v, TWO, unsure()), Refusal::LastCopy(shard(0))),
+            (|v| ends(v, TWO), Refusal::LastReplica(shard(0))),
+            (|v| released(v, TWO), Refusal::LastReplica(shard(0))),
+            (|v| live(v, TWO, unsure()), Refusal::LastReplica(shard(0))),
         ],
     );
     // A draining peer's replica is moved rather than dropped, so it still counts.
     let mut leaves = one_other();
-    leaves.peers.get_mut(&TWO).unwrap().leaving = true;
+    leaves.peers.get_mut(&TWO).unwrap().draining = true;
     assert_eq!(may(&leaves, drop), Ok(()));
 }
 
@@ -66,7 +66,9 @@ fn a_former_members_replicas_are_kept_if_the_other_is_about_to_stop() {
     let mut view = good();
     crate::guards::unhold(&mut view, 0, ONE);
     hold(&mut view, 0, NINE, true);
-    view.service.unlisted.insert(NINE, Duration::from_secs(10));
+    view.service
+        .holders_outside_raft
+        .insert(NINE, Duration::from_secs(10));
     let forget = |view: &ClusterView| may(view, RepairAction::ForgetUnlisted { peer: NINE });
     assert_eq!(forget(&view), Ok(()));
     for about_to_end in [ends, released] {
@@ -78,7 +80,7 @@ fn a_former_members_replicas_are_kept_if_the_other_is_about_to_stop() {
 
 #[test]
 fn irreversible_actions_are_refused_on_a_stale_view() {
-    let fresh = ControllerSettings::default().fresh;
+    let fresh = ControllerSettings::default().max_view_age;
     let stale = fresh + Duration::from_millis(1);
     let mut ending = good();
     ends(&mut ending, FOUR);
@@ -86,12 +88,12 @@ fn irreversible_actions_are_refused_on_a_stale_view() {
     ghost.peers.get_mut(&THREE).unwrap().voter = false;
     let mut unlisted = good();
     hold(&mut unlisted, 0, NINE, true);
-    unlisted.service.unlisted.insert(NINE, LONG);
+    unlisted.service.holders_outside_raft.insert(NINE, LONG);
     let mut lost = good();
     for (holder, active) in [(ONE, false), (THREE, true)] {
         hold(&mut lost, 1, holder, active);
     }
-    lost.losses.insert(shard(1));
+    lost.lost_shards.insert(shard(1));
     let drop = RepairAction::DropReplica {
         shard: shard(0),
         peer: THREE,
@@ -110,7 +112,7 @@ fn irreversible_actions_are_refused_on_a_stale_view() {
         view.age = stale;
         assert_eq!(
             may(&view, action.clone()),
-            Err(Refusal::Stale(stale)),
+            Err(Refusal::ViewStale(stale)),
             "{action}"
         );
     }

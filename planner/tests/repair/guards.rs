@@ -11,9 +11,9 @@ use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
 };
-use planner::repair::extra_copies::ExtraReplicaCount;
+use planner::repair::extra_replicas::ExtraReplicaCount;
 use planner::repair::guard;
-use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
+use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
 use planner::repair::missing_writes::MissingData;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
@@ -27,17 +27,17 @@ pub const THREE: PeerId = PeerId(3);
 pub const FOUR: PeerId = PeerId(4);
 
 pub fn dead(lasted: Duration) -> Liveness {
-    let witnesses = [DeathWitness::NotInDns].into();
+    let witnesses = [DeathEvidence::NotInDns].into();
     Liveness::Dead { witnesses, lasted }
 }
 
 pub fn unsure() -> Liveness {
-    let (why, lasted) = (UnsureReason::NoWitness, LONG);
+    let (why, lasted) = (UnsureReason::NoEvidence, LONG);
     Liveness::Unsure { why, lasted }
 }
 
 pub fn ends(view: &mut ClusterView, peer: PeerId) {
-    view.peers.get_mut(&peer).unwrap().details.ending = true;
+    view.peers.get_mut(&peer).unwrap().details.is_stopping = true;
 }
 
 pub fn copy(active: bool) -> Replica {
@@ -58,7 +58,7 @@ pub fn good() -> ClusterView {
         zone: Some(zone.into()),
         voter: true,
         uri: String::new(),
-        leaving: false,
+        draining: false,
         task: None,
         details: Default::default(),
     };
@@ -67,16 +67,16 @@ pub fn good() -> ClusterView {
         replicas: [(ONE, copy(true)), (TWO, copy(second))].into(),
     };
     let collection = Collection {
-        factor: 2,
+        replication_factor: 2,
         busy_with: None,
         shards: [(ShardId(0), shard(true)), (ShardId(1), shard(false))].into(),
         transfers: Vec::new(),
     };
     ClusterView {
         local_peer: ONE,
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
-        wanted_tasks: None,
+        desired_tasks: None,
         peers: [
             (ONE, peer(Liveness::Alive, "a")),
             (TWO, peer(Liveness::Alive, "b")),
@@ -86,7 +86,7 @@ pub fn good() -> ClusterView {
         .into(),
         collections: Observed::Known([("c".into(), Observed::Known(collection))].into()),
         age: Duration::ZERO,
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: Default::default(),
     }
 }
@@ -122,20 +122,20 @@ pub fn live(view: &mut ClusterView, peer: PeerId, liveness: Liveness) {
     view.peers.get_mut(&peer).unwrap().liveness = liveness;
 }
 
-pub fn transfer(id: u32, from: PeerId, to: PeerId, stalled: Duration) -> Transfer {
+pub fn transfer(id: u32, from: PeerId, to: PeerId, stalled_for: Duration) -> Transfer {
     Transfer {
         shard: ShardId(id),
         from,
         to,
-        sync: true,
-        files: false,
-        stalled,
+        keeps_source: true,
+        is_snapshot: false,
+        stalled_for,
     }
 }
 
 pub fn under_way(id: u32, from: PeerId, to: PeerId) -> Refusal {
     let shard = shard(id);
-    Refusal::Transfer { shard, from, to }
+    Refusal::TransferInProgress { shard, from, to }
 }
 
 /// Checks the action with the default settings, as the controller does before executing it.
@@ -165,11 +165,11 @@ pub fn check(
             },
         ),
         (
-            |v| v.commits = Observed::Known(false),
+            |v| v.can_commit = Observed::Known(false),
             Refusal::NotCommitting,
         ),
         (
-            |v| v.commits = Observed::Unknown("not asked".to_owned()),
+            |v| v.can_commit = Observed::Unknown("not asked".to_owned()),
             Refusal::CommitUnknown("not asked".to_owned()),
         ),
     ];
@@ -198,21 +198,21 @@ fn unlistable(view: &mut ClusterView) {
 }
 
 pub fn dark() -> Refusal {
-    Refusal::Unread(Some("dark".into()), "timed out".to_owned())
+    Refusal::Unreadable(Some("dark".into()), "timed out".to_owned())
 }
 
 fn unlisted() -> Refusal {
-    Refusal::Unread(None, "500".to_owned())
+    Refusal::Unreadable(None, "500".to_owned())
 }
 
 /// Marks the collection's replication factor as a cached value that Qdrant is not currently reporting.
 pub fn remembered(view: &mut ClusterView) {
-    view.service.remembered.insert("c".into());
+    view.service.cached_params.insert("c".into());
 }
 
 pub fn factor_not_reported() -> Refusal {
     let why = "Qdrant did not report its replication factor";
-    Refusal::Unread(Some("c".into()), why.to_owned())
+    Refusal::Unreadable(Some("c".into()), why.to_owned())
 }
 
 pub fn resharding(view: &mut ClusterView) {
@@ -226,14 +226,17 @@ fn removal(peer: PeerId) -> Vec<Change> {
         (unread, dark()),
         (unlistable, unlisted()),
         (resharding, Refusal::CollectionBusy("c".into())),
-        (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
+        (
+            |v| live(v, THREE, Liveness::Alive),
+            Refusal::PeerAlive(THREE),
+        ),
         (
             |v| live(v, THREE, Liveness::Hung { lasted: LONG }),
             Refusal::Hung(THREE),
         ),
         (
             |v| live(v, THREE, unsure()),
-            Refusal::Unsure(THREE, UnsureReason::NoWitness),
+            Refusal::Unsure(THREE, UnsureReason::NoEvidence),
         ),
         (|v| drop(v.peers.remove(&THREE)), Refusal::NoSuchPeer(THREE)),
         (
@@ -252,7 +255,7 @@ fn a_dead_peer_is_removed_when_it_has_no_replicas() {
     changes.extend([
         (
             (|v| hold(v, 0, THREE, false)) as fn(&mut ClusterView),
-            Refusal::Holds(THREE, 1),
+            Refusal::HoldsReplicas(THREE, 1),
         ),
         (
             |v| {
@@ -260,7 +263,7 @@ fn a_dead_peer_is_removed_when_it_has_no_replicas() {
                     v.peers.get_mut(&peer).unwrap().voter = false;
                 }
             },
-            Refusal::Voters,
+            Refusal::TooFewVoters,
         ),
         (
             |v| v.peers.get_mut(&THREE).unwrap().voter = false,
@@ -302,7 +305,7 @@ fn lost() -> ClusterView {
     let mut view = good();
     unhold(&mut view, 1, ONE);
     hold(&mut view, 1, THREE, true);
-    view.losses.insert(shard(1));
+    view.lost_shards.insert(shard(1));
     view
 }
 
@@ -311,8 +314,8 @@ fn a_peer_with_last_replicas_is_removed_once_the_loss_is_final_and_recorded() {
     let mut changes = removal(THREE);
     changes.extend([
         (
-            (|v| v.losses.clear()) as fn(&mut ClusterView),
-            Refusal::NotRecorded(shard(1)),
+            (|v| v.lost_shards.clear()) as fn(&mut ClusterView),
+            Refusal::LossNotRecorded(shard(1)),
         ),
         (
             |v| live(v, THREE, dead(Duration::from_secs(10))),
@@ -320,13 +323,13 @@ fn a_peer_with_last_replicas_is_removed_once_the_loss_is_final_and_recorded() {
                 left: Duration::from_secs(15 * 60 - 10),
             },
         ),
-        (|v| hold(v, 1, TWO, true), Refusal::Answers(TWO)),
+        (|v| hold(v, 1, TWO, true), Refusal::PeerAlive(TWO)),
         (
             |v| {
                 hold(v, 1, FOUR, true);
                 live(v, FOUR, unsure());
             },
-            Refusal::CopyMayReturn(shard(1), FOUR),
+            Refusal::ReplicaMayReturn(shard(1), FOUR),
         ),
         (
             |v| {
@@ -360,10 +363,13 @@ fn a_loss_is_recorded_when_it_is_final() {
             )
         },
         vec![
-            (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
-            (|v| hold(v, 1, TWO, true), Refusal::Answers(TWO)),
+            (
+                |v| live(v, THREE, Liveness::Alive),
+                Refusal::PeerAlive(THREE),
+            ),
+            (|v| hold(v, 1, TWO, true), Refusal::PeerAlive(TWO)),
             (resharding, Refusal::CollectionBusy("c".into())),
-            (|v| unhold(v, 1, THREE), Refusal::NotThere),
+            (|v| unhold(v, 1, THREE), Refusal::NotFound),
             (
                 |v| live(v, THREE, dead(Duration::ZERO)),
                 Refusal::TooSoon {
@@ -394,7 +400,7 @@ fn a_dead_peer_with_the_only_complete_replica_is_waited_for() {
     {
         copy.missing_data = Some(MissingData::Points);
     }
-    let left = ControllerSettings::default().lost_copy_timeout - moment;
+    let left = ControllerSettings::default().lost_replica_timeout - moment;
     assert_eq!(may(&view, drop.clone()), Err(Refusal::TooSoon { left }));
     live(&mut view, THREE, dead(LONG));
     assert_eq!(may(&view, drop), Ok(()));
@@ -418,22 +424,25 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
         vec![
             (unlistable, unlisted()),
             (resharding, Refusal::CollectionBusy("c".into())),
-            (|v| unhold(v, 0, THREE), Refusal::NotThere),
-            (|v| live(v, THREE, Liveness::Alive), Refusal::Answers(THREE)),
+            (|v| unhold(v, 0, THREE), Refusal::NotFound),
+            (
+                |v| live(v, THREE, Liveness::Alive),
+                Refusal::PeerAlive(THREE),
+            ),
             (
                 |v| live(v, THREE, Liveness::Hung { lasted: LONG }),
                 Refusal::Hung(THREE),
             ),
             (
                 |v| live(v, THREE, unsure()),
-                Refusal::Unsure(THREE, UnsureReason::NoWitness),
+                Refusal::Unsure(THREE, UnsureReason::NoEvidence),
             ),
             (
                 |v| {
                     hold(v, 0, ONE, false);
                     hold(v, 0, TWO, false);
                 },
-                Refusal::LastCopy(shard(0)),
+                Refusal::LastReplica(shard(0)),
             ),
             (
                 // The other replicas are listed as Active, but their peers do not respond.
@@ -441,7 +450,7 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
                     live(v, ONE, unsure());
                     live(v, TWO, Liveness::Hung { lasted: LONG });
                 },
-                Refusal::LastCopy(shard(0)),
+                Refusal::LastReplica(shard(0)),
             ),
             (
                 |v| {
@@ -451,7 +460,7 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
                         copy.replicas.get_mut(&peer).unwrap().state = state;
                     }
                 },
-                Refusal::LastCopy(shard(0)),
+                Refusal::LastReplica(shard(0)),
             ),
             (
                 |v| {
@@ -467,10 +476,10 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
 #[test]
 fn a_draining_peer_keeps_replicas_that_are_still_needed() {
     let mut view = good();
-    view.peers.get_mut(&FOUR).unwrap().leaving = true;
+    view.peers.get_mut(&FOUR).unwrap().draining = true;
     hold(&mut view, 0, FOUR, true);
     live(&mut view, THREE, Liveness::Alive);
-    view.service.extra = [(shard(0), ExtraReplicaCount::of(1))].into();
+    view.service.extra_replicas = [(shard(0), ExtraReplicaCount::of(1))].into();
     check(
         &view,
         |view| {
@@ -484,14 +493,17 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
         },
         vec![
             // The user created the third replica, and peer 3 can take it.
-            (|v| v.service.extra.clear(), Refusal::StillWanted(shard(0))),
-            (|v| unhold(v, 0, TWO), Refusal::StillWanted(shard(0))),
-            (|v| hold(v, 0, TWO, false), Refusal::StillWanted(shard(0))),
+            (
+                |v| v.service.extra_replicas.clear(),
+                Refusal::StillDesired(shard(0)),
+            ),
+            (|v| unhold(v, 0, TWO), Refusal::StillDesired(shard(0))),
+            (|v| hold(v, 0, TWO, false), Refusal::StillDesired(shard(0))),
             // An unreachable peer does not lower the required replica count.
-            (|v| live(v, TWO, unsure()), Refusal::StillWanted(shard(0))),
+            (|v| live(v, TWO, unsure()), Refusal::StillDesired(shard(0))),
             (remembered, factor_not_reported()),
             (
-                |v| v.peers.get_mut(&FOUR).unwrap().leaving = false,
+                |v| v.peers.get_mut(&FOUR).unwrap().draining = false,
                 Refusal::NotCompared(shard(0)),
             ),
         ],
@@ -535,19 +547,19 @@ fn replication_needs_a_healthy_source_and_an_eligible_target() {
             (unlistable, unlisted()),
             (resharding, Refusal::CollectionBusy("c".into())),
             (busy, under_way(1, ONE, TWO)),
-            (no_source, Refusal::Source(ONE)),
-            (|v| hold(v, 0, ONE, false), Refusal::Source(ONE)),
-            (|v| live(v, FOUR, unsure()), Refusal::Target(FOUR)),
+            (no_source, Refusal::SourceUnusable(ONE)),
+            (|v| hold(v, 0, ONE, false), Refusal::SourceUnusable(ONE)),
+            (|v| live(v, FOUR, unsure()), Refusal::TargetIneligible(FOUR)),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().voter = false,
-                Refusal::Target(FOUR),
+                Refusal::TargetIneligible(FOUR),
             ),
             (
-                |v| v.peers.get_mut(&FOUR).unwrap().leaving = true,
-                Refusal::Target(FOUR),
+                |v| v.peers.get_mut(&FOUR).unwrap().draining = true,
+                Refusal::TargetIneligible(FOUR),
             ),
-            (|v| hold(v, 0, FOUR, true), Refusal::Target(FOUR)),
-            (full, Refusal::NoRoom(FOUR)),
+            (|v| hold(v, 0, FOUR, true), Refusal::TargetIneligible(FOUR)),
+            (full, Refusal::NoCapacity(FOUR)),
         ],
     );
 }
@@ -596,19 +608,19 @@ fn a_move_needs_a_healthy_shard_and_must_not_worsen_the_zone_spread() {
             (unread, dark()),
             (resharding, Refusal::CollectionBusy("c".into())),
             (busy, under_way(1, ONE, TWO)),
-            (no_source, Refusal::Source(ONE)),
-            (full, Refusal::NoRoom(FOUR)),
-            (|v| hold(v, 0, FOUR, false), Refusal::Target(FOUR)),
+            (no_source, Refusal::SourceUnusable(ONE)),
+            (full, Refusal::NoCapacity(FOUR)),
+            (|v| hold(v, 0, FOUR, false), Refusal::TargetIneligible(FOUR)),
             (|v| v.service.backing_up = true, Refusal::BackingUp),
-            (|v| hold(v, 0, TWO, false), Refusal::NotWhole(shard(0))),
-            (|v| live(v, TWO, unsure()), Refusal::NotWhole(shard(0))),
+            (|v| hold(v, 0, TWO, false), Refusal::NotComplete(shard(0))),
+            (|v| live(v, TWO, unsure()), Refusal::NotComplete(shard(0))),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().zone = Some("b".into()),
-                Refusal::Crowds(Some("b".into())),
+                Refusal::WorsensZoneSpread(Some("b".into())),
             ),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().zone = None,
-                Refusal::Crowds(None),
+                Refusal::WorsensZoneSpread(None),
             ),
         ],
     );
@@ -634,13 +646,13 @@ fn a_transfer_that_cannot_finish_is_aborted() {
             )
         },
         vec![
-            (|v| collection(v).transfers.clear(), Refusal::NotThere),
-            (|v| live(v, THREE, unsure()), Refusal::Healthy),
+            (|v| collection(v).transfers.clear(), Refusal::NotFound),
+            (|v| live(v, THREE, unsure()), Refusal::TransferHealthy),
             (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );
     live(&mut view, THREE, Liveness::Alive);
-    collection(&mut view).transfers[0].stalled = settings.stall_timeout;
+    collection(&mut view).transfers[0].stalled_for = settings.stall_timeout;
     assert_eq!(
         may(
             &view,
@@ -661,14 +673,17 @@ fn a_replication_factor_is_never_lowered() {
         |view| {
             may(
                 view,
-                RepairAction::RaiseFactor {
+                RepairAction::RaiseReplicationFactor {
                     collection: "c".into(),
                     factor: 3,
                 },
             )
         },
         vec![
-            (|v| collection(v).factor = 3, Refusal::FactorReached),
+            (
+                |v| collection(v).replication_factor = 3,
+                Refusal::FactorReached,
+            ),
             (remembered, factor_not_reported()),
             (resharding, Refusal::CollectionBusy("c".into())),
             (unlistable, unlisted()),

@@ -8,7 +8,7 @@ use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeResources};
 use planner::repair::cluster_view::{ClusterView, Collection, Peer, Replica, ReplicaState, Shard};
-use planner::repair::liveness::{DeathWitness, Liveness};
+use planner::repair::liveness::{DeathEvidence, Liveness};
 
 /// The number of nodes in the cluster.
 pub const NODES: u64 = 1000;
@@ -25,7 +25,7 @@ pub fn large() -> ClusterView {
             zone: Some(zones[(id % 3) as usize].into()),
             voter: true,
             uri: format!("http://10.0.0.{id}:6335/"),
-            leaving: false,
+            draining: false,
             task: None,
             details: NodeDetails {
                 resources: NodeResources {
@@ -57,7 +57,7 @@ pub fn large() -> ClusterView {
     };
     let mut collection = |shards: u32| {
         Observed::Known(Collection {
-            factor: 3,
+            replication_factor: 3,
             busy_with: None,
             shards: (0..shards).map(|id| (ShardId(id), shard())).collect(),
             transfers: Vec::new(),
@@ -71,13 +71,13 @@ pub fn large() -> ClusterView {
     collections.insert("large".into(), collection(LARGE));
     ClusterView {
         local_peer: PeerId(1),
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
-        wanted_tasks: Some(NODES as usize),
+        desired_tasks: Some(NODES as usize),
         peers: peers.collect(),
         collections: Observed::Known(collections),
         age: Duration::ZERO,
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: Default::default(),
     }
 }
@@ -94,7 +94,7 @@ pub fn kill(view: &mut ClusterView, count: u64) {
     for id in 0..count {
         if let Some(peer) = view.peers.get_mut(&PeerId(id * 7 + 2)) {
             peer.liveness = Liveness::Dead {
-                witnesses: [DeathWitness::HeartbeatStopped].into(),
+                witnesses: [DeathEvidence::HeartbeatStopped].into(),
                 lasted: Duration::ZERO,
             };
         }
@@ -143,7 +143,7 @@ fn shards(
 pub fn scaled_out(collections: usize) -> ClusterView {
     let mut view = large();
     view.peers.retain(|id, _| id.0 <= 30);
-    view.wanted_tasks = Some(30);
+    view.desired_tasks = Some(30);
     let template = shards(&mut view.collections).next().cloned();
     let replica = template.and_then(|mut shard| shard.replicas.pop_first());
     let Some((_, replica)) = replica else {
@@ -157,7 +157,7 @@ pub fn scaled_out(collections: usize) -> ClusterView {
             (ShardId(id), Shard { key, replicas })
         };
         let collection = Collection {
-            factor: 3,
+            replication_factor: 3,
             busy_with: None,
             shards: (0..2).map(shard).collect(),
             transfers: Vec::new(),

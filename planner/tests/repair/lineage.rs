@@ -102,5 +102,5 @@ fn an_unreadable_shard_keeps_its_lineage_and_a_deleted_one_does_not() {
 fn the_record_grows_by_one_family_for_each_copy() {
     let mut lineage = Lineage::default();
     (2..=30).for_each(|to| lineage.copied(ONE, PeerId(to)));
-    assert_eq!(lineage.families.len(), 29);
+    assert_eq!(lineage.copied_groups.len(), 29);
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
-use planner::repair::liveness_tracker::{DnsListing, LivenessTracker, PeerAnswer, PeerObservation};
+use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
+use planner::repair::liveness_tracker::{
+    DnsListing, LivenessTracker, PeerObservation, ProbeResult,
+};
 use planner::repair::settings::ControllerSettings;
 
 const PEER: PeerId = PeerId(7);
@@ -14,12 +16,12 @@ const ROUND: Duration = Duration::from_secs(5);
 /// The observation of a dead task after its DNS record has been removed.
 fn dead() -> PeerObservation {
     PeerObservation {
-        qdrant: PeerAnswer::Unreachable,
-        pid1: PeerAnswer::Unreachable,
+        qdrant: ProbeResult::Unreachable,
+        entrypoint: ProbeResult::Unreachable,
         heartbeat: Observed::Known(Some(3)),
         dns: Observed::Known(DnsListing::Absent { complete: true }),
         address_taken: Observed::Known(false),
-        heard_by: None,
+        reachable_from: None,
     }
 }
 
@@ -52,7 +54,7 @@ fn unsure_reason(liveness: &Liveness) -> &UnsureReason {
 fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
     assert_eq!(unsure_reason(&after(3, &dead()).1), &UnsureReason::TooSoon);
     let (_, liveness) = after(4, &dead());
-    let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
+    let witnesses = [DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into();
     let lasted = Duration::ZERO;
     assert_eq!(liveness, Liveness::Dead { witnesses, lasted });
     let (_, liveness) = after(10, &dead());
@@ -69,7 +71,7 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
     };
     assert_eq!(
         unsure_reason(&after(100, &none).1),
-        &UnsureReason::NoWitness
+        &UnsureReason::NoEvidence
     );
     for (seen, witness) in [
         (
@@ -77,21 +79,21 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
                 heartbeat: Observed::Known(Some(3)),
                 ..none.clone()
             },
-            DeathWitness::HeartbeatStopped,
+            DeathEvidence::HeartbeatStopped,
         ),
         (
             PeerObservation {
                 dns: Observed::Known(DnsListing::Absent { complete: true }),
                 ..none.clone()
             },
-            DeathWitness::NotInDns,
+            DeathEvidence::NotInDns,
         ),
         (
             PeerObservation {
                 address_taken: Observed::Known(true),
                 ..none.clone()
             },
-            DeathWitness::AddressTaken,
+            DeathEvidence::AddressTaken,
         ),
     ] {
         let (_, liveness) = after(10, &seen);
@@ -118,7 +120,7 @@ fn inconclusive_signals_do_not_confirm_a_failure() {
     ] {
         assert_eq!(
             unsure_reason(&after(100, &seen).1),
-            &UnsureReason::NoWitness,
+            &UnsureReason::NoEvidence,
             "{seen:?}"
         );
     }
@@ -144,7 +146,7 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         );
         tracker.liveness(PEER)
     };
-    assert_eq!(unsure_reason(&see(&silent)), &UnsureReason::NoWitness);
+    assert_eq!(unsure_reason(&see(&silent)), &UnsureReason::NoEvidence);
     // The timer since the peer was confirmed dead is reset, because it determines when a last replica is declared lost.
     assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
 }
@@ -152,23 +154,23 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
 #[test]
 fn one_sign_of_life_outweighs_all_failure_signals() {
     let heard = PeerObservation {
-        heard_by: Some(PeerId(2)),
+        reachable_from: Some(PeerId(2)),
         ..dead()
     };
     assert_eq!(
         unsure_reason(&after(100, &heard).1),
-        &UnsureReason::HeardBy(PeerId(2))
+        &UnsureReason::ReachableFrom(PeerId(2))
     );
     let hung = PeerObservation {
-        pid1: PeerAnswer::Answers,
+        entrypoint: ProbeResult::Responds,
         ..dead()
     };
     assert!(matches!(after(100, &hung).1, Liveness::Hung { .. }));
     let unclear = PeerObservation {
-        pid1: PeerAnswer::NotProbed("401".to_owned()),
+        entrypoint: ProbeResult::NotProbed("401".to_owned()),
         ..dead()
     };
-    let why = UnsureReason::CouldNotAsk("401".to_owned());
+    let why = UnsureReason::NotProbed("401".to_owned());
     assert_eq!(unsure_reason(&after(100, &unclear).1), &why);
 
     let mut tracker = LivenessTracker::default();
@@ -185,7 +187,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
     }
     assert_eq!(
         unsure_reason(&tracker.liveness(PEER)),
-        &UnsureReason::HeartbeatMoves
+        &UnsureReason::HeartbeatAdvances
     );
 }
 
@@ -208,7 +210,7 @@ fn timers_restart_after_this_task_was_suspended() {
 fn one_response_resets_the_timeout() {
     let (mut tracker, _) = after(100, &dead());
     let alive = PeerObservation {
-        qdrant: PeerAnswer::Answers,
+        qdrant: ProbeResult::Responds,
         ..dead()
     };
     let mut see = |seen: PeerObservation| {
@@ -237,7 +239,7 @@ fn a_new_peer_is_unsure_until_the_full_timeout_expires() {
 fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
     let settings = ControllerSettings::default();
     let alive = PeerObservation {
-        qdrant: PeerAnswer::Answers,
+        qdrant: ProbeResult::Responds,
         ..dead()
     };
     assert_eq!(after(3, &alive).0.due(&settings), None);
@@ -248,7 +250,7 @@ fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
     );
     assert_eq!(after(4, &dead()).0.due(&settings), None, "it is judged");
     let heard = PeerObservation {
-        heard_by: Some(PeerId(1)),
+        reachable_from: Some(PeerId(1)),
         ..dead()
     };
     assert_eq!(
@@ -260,10 +262,10 @@ fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
 
 /// An unrelated host responds at the address of a dead peer.
 fn taken_over() -> PeerObservation {
-    let other_host = PeerAnswer::Unreadable("it refuses our API key".to_owned());
+    let other_host = ProbeResult::Unreadable("it refuses our API key".to_owned());
     PeerObservation {
         qdrant: other_host.clone(),
-        pid1: other_host,
+        entrypoint: other_host,
         address_taken: unknown(),
         ..dead()
     }
@@ -272,14 +274,14 @@ fn taken_over() -> PeerObservation {
 #[test]
 fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let rounds = |time: Duration| u32::try_from(time.as_secs() / ROUND.as_secs()).unwrap();
-    let long = rounds(ControllerSettings::default().lost_copy_timeout);
+    let long = rounds(ControllerSettings::default().lost_replica_timeout);
     let seen = taken_over();
     assert!(matches!(
         unsure_reason(&after(long - 1, &seen).1),
         UnsureReason::Unreadable(_)
     ));
     let (_, liveness) = after(long, &seen);
-    let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
+    let witnesses = [DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into();
     let lasted = Duration::ZERO;
     assert_eq!(liveness, Liveness::Dead { witnesses, lasted });
     // If the host were the peer itself with another API key, it would still be in DNS, write heartbeats, or be
@@ -309,19 +311,19 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
         );
     }
     let heard = PeerObservation {
-        heard_by: Some(PeerId(2)),
+        reachable_from: Some(PeerId(2)),
         ..seen
     };
     assert_eq!(
         unsure_reason(&after(long * 3, &heard).1),
-        &UnsureReason::HeardBy(PeerId(2))
+        &UnsureReason::ReachableFrom(PeerId(2))
     );
 }
 
 #[test]
 fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     let settings = ControllerSettings::default();
-    let long = settings.lost_copy_timeout;
+    let long = settings.lost_replica_timeout;
     let mut tracker = LivenessTracker::default();
     let mut see = |seen: PeerObservation, step: Duration| {
         tracker.observe(&settings, Some(step), &[(PEER, seen)].into());
@@ -332,7 +334,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     }
     assert!(see(taken_over(), long).is_dead());
     let alive = PeerObservation {
-        qdrant: PeerAnswer::Answers,
+        qdrant: ProbeResult::Responds,
         ..dead()
     };
     see(alive, ROUND);
@@ -342,7 +344,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     ));
     // A probe that fails because of a local error also restarts the wait before the peer is declared dead.
     let failed = PeerObservation {
-        pid1: PeerAnswer::NotProbed("no free port".to_owned()),
+        entrypoint: ProbeResult::NotProbed("no free port".to_owned()),
         ..dead()
     };
     see(failed, long);

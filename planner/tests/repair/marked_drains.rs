@@ -16,7 +16,7 @@ fn draining_without_target() -> ClusterView {
     let mut view = incomplete();
     view.peers.remove(&THREE);
     collection(&mut view).shards.remove(&ShardId(1));
-    view.wanted_tasks = Some(2);
+    view.desired_tasks = Some(2);
     drain_first(&mut view);
     view
 }
@@ -38,7 +38,7 @@ fn a_drain_drops_an_inactive_replica_that_blocks_the_repair_of_a_marked_one() {
         assert_eq!(planned(&view), Some(drop_first()));
         lack(&mut view, FOUR, Some(mark));
         let none_is_complete = may(&view, drop_first());
-        assert_eq!(none_is_complete, Err(Refusal::StillWanted(shard(0))));
+        assert_eq!(none_is_complete, Err(Refusal::StillDesired(shard(0))));
     }
 }
 
@@ -50,10 +50,13 @@ fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
     lack(&mut view, FOUR, Some(MissingData::Writes));
     assert_eq!(
         may(&view, drop_first()),
-        Err(Refusal::StillWanted(shard(0)))
+        Err(Refusal::StillDesired(shard(0)))
     );
     ends(&mut view, ONE);
-    assert_eq!(may(&view, drop_first()), Err(Refusal::LastCopy(shard(0))));
+    assert_eq!(
+        may(&view, drop_first()),
+        Err(Refusal::LastReplica(shard(0)))
+    );
     lack(&mut view, ONE, Some(MissingData::Writes));
     assert_eq!(may(&view, drop_first()), Ok(()));
 }
@@ -61,9 +64,9 @@ fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
 /// Peer 1 is stopping with the only complete replica of `c/0`, and peer 4 is free.
 fn stopping() -> ClusterView {
     let mut view = short();
-    collection(&mut view).factor = 2;
+    collection(&mut view).replication_factor = 2;
     let details = &mut view.peers.get_mut(&ONE).unwrap().details;
-    (details.ending, details.lingers) = (true, Some(false));
+    (details.is_stopping, details.is_lingering) = (true, Some(false));
     view
 }
 
@@ -72,7 +75,7 @@ fn a_stopping_tasks_only_replica_is_saved_before_its_only_complete_one() {
     for factor in [1, 2] {
         let mut view = stopping();
         let collection = collection(&mut view);
-        collection.factor = factor;
+        collection.replication_factor = factor;
         collection
             .shards
             .insert(ShardId(1), collection.shards[&ShardId(0)].clone());
@@ -99,7 +102,7 @@ fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     let mut view = draining_without_target();
     lack(&mut view, TWO, None);
     for peer in view.peers.values_mut() {
-        peer.details.compares = true;
+        peer.details.supports_comparison = true;
     }
     let lineage = view.service.lineages.entry(shard(0)).or_default();
     lineage.copied(ONE, TWO);
@@ -111,7 +114,11 @@ fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     check(&view, |view| may(view, drop_first()), changes);
     // No comparison would end the wait.
     copied(&mut view);
-    view.peers.get_mut(&TWO).unwrap().details.compares = false;
+    view.peers
+        .get_mut(&TWO)
+        .unwrap()
+        .details
+        .supports_comparison = false;
     assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
@@ -129,7 +136,7 @@ fn with_any_marks_a_drain_keeps_the_best_replica_and_ends_if_that_one_is_complet
             let mut view = draining_without_target();
             if has_target {
                 view.peers.insert(THREE, view.peers[&FOUR].clone());
-                view.wanted_tasks = Some(3);
+                view.desired_tasks = Some(3);
             }
             hold(&mut view, 0, ONE, is_active);
             for (digit, peer) in (0..).zip([ONE, TWO, FOUR]) {

@@ -7,7 +7,7 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::repair::action::RepairAction;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::waiting::Waiting;
+use planner::repair::wait_reason::WaitReason;
 use planner::repair::{RepairPlan, plan_repairs};
 
 use crate::sim::{Sim, Task};
@@ -61,16 +61,19 @@ fn a_request_without_effect_times_out_and_is_retried_from_another_source() {
     let mut memory = ControllerMemory::default();
     assert_eq!(asked(&observe(&sim, &mut memory, 1)), [replicate()]);
 
-    memory.begin(&ControllerSettings::default(), replicate());
+    memory.record_requested(&ControllerSettings::default(), replicate());
     let waiting = observe(&sim, &mut memory, 4);
     assert_eq!(asked(&waiting), []);
-    assert!(matches!(waiting.waiting_on[..], [Waiting::Unseen { .. }]));
+    assert!(matches!(
+        waiting.waiting_on[..],
+        [WaitReason::ActionNotVisibleYet { .. }]
+    ));
 
     // The request counts as failed, its backoff starts, and the other source is tried.
     let next = observe(&sim, &mut memory, 1);
     assert!(matches!(
         next.waiting_on[..],
-        [Waiting::Resting { failures: 1, .. }]
+        [WaitReason::BackingOff { failures: 1, .. }]
     ));
     assert!(matches!(
         asked(&next)[..],
@@ -88,35 +91,41 @@ fn each_failure_doubles_the_backoff_and_a_success_resets_it() {
     let mut memory = ControllerMemory::default();
     let mut pauses = Vec::new();
     for _ in 0..8 {
-        memory.fail(&settings, &replicate());
-        pauses.push(memory.resting(&replicate()).unwrap().left.as_secs());
+        memory.record_failure(&settings, &replicate());
+        pauses.push(
+            memory
+                .backoff_of(&replicate())
+                .unwrap()
+                .backoff_left
+                .as_secs(),
+        );
     }
     assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 600, 600]);
     observe(&sim, &mut memory, 600);
-    assert_eq!(memory.resting(&replicate()), None);
+    assert_eq!(memory.backoff_of(&replicate()), None);
 
-    memory.begin(&ControllerSettings::default(), replicate());
+    memory.record_requested(&ControllerSettings::default(), replicate());
     sim.request(&replicate()).unwrap();
     observe(&sim, &mut memory, 1);
     (0..10).for_each(|_| sim.step_qdrant());
     observe(&sim, &mut memory, 1);
-    memory.fail(&settings, &replicate());
-    assert_eq!(memory.resting(&replicate()).unwrap().count, 1);
+    memory.record_failure(&settings, &replicate());
+    assert_eq!(memory.backoff_of(&replicate()).unwrap().count, 1);
 }
 
 #[test]
 fn a_transfer_that_ends_without_an_active_replica_has_failed() {
     let mut sim = short();
     let mut memory = ControllerMemory::default();
-    memory.begin(&ControllerSettings::default(), replicate());
+    memory.record_requested(&ControllerSettings::default(), replicate());
     sim.request(&replicate()).unwrap();
     let running = observe(&sim, &mut memory, 1);
-    assert_eq!(memory.unseen(), None);
+    assert_eq!(memory.unconfirmed_action(), None);
     assert_eq!(asked(&running), []);
     let name = CollectionName::from("c");
     sim.collections.get_mut(&name).unwrap().transfers.clear();
     observe(&sim, &mut memory, 1);
-    assert_eq!(memory.resting(&replicate()).unwrap().count, 1);
+    assert_eq!(memory.backoff_of(&replicate()).unwrap().count, 1);
 }
 
 #[test]
@@ -124,7 +133,7 @@ fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
     let mut sim = short();
     sim.collection("d", 2, &[vec![PeerId(1)]]);
     let mut memory = ControllerMemory::default();
-    memory.begin(&ControllerSettings::default(), replicate());
+    memory.record_requested(&ControllerSettings::default(), replicate());
     sim.request(&replicate()).unwrap();
     observe(&sim, &mut memory, 1);
     sim.collections
@@ -137,7 +146,7 @@ fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
         hidden
             .waiting_on
             .iter()
-            .any(|w| matches!(w, Waiting::Unseen { .. }))
+            .any(|w| matches!(w, WaitReason::ActionNotVisibleYet { .. }))
     );
     // The controller eventually stops waiting for the transfer that it cannot see, and starts another.
     let later = observe(&sim, &mut memory, 600);
@@ -164,17 +173,24 @@ fn a_transfer_is_tracked_alongside_other_actions_and_fails_when_aborted() {
     let settings = ControllerSettings::default();
     let mut sim = short();
     let mut memory = ControllerMemory::default();
-    memory.begin(&settings, replicate());
+    memory.record_requested(&settings, replicate());
     sim.request(&replicate()).unwrap();
     observe(&sim, &mut memory, 1);
     let removal = RepairAction::RemovePeer { peer: PeerId(9) };
-    memory.begin(&settings, removal.clone());
-    assert_eq!(memory.unseen(), Some((&removal, Duration::ZERO)));
+    memory.record_requested(&settings, removal.clone());
+    assert_eq!(
+        memory.unconfirmed_action(),
+        Some((&removal, Duration::ZERO))
+    );
     observe(&sim, &mut memory, 1);
-    assert_eq!(memory.unseen(), None, "the peer is already gone");
+    assert_eq!(
+        memory.unconfirmed_action(),
+        None,
+        "the peer is already gone"
+    );
     let RepairAction::Replicate { shard, from, to } = replicate() else {
         panic!("expected a Replicate action");
     };
-    memory.begin(&settings, RepairAction::AbortTransfer { shard, from, to });
-    assert_eq!(memory.resting(&replicate()).unwrap().count, 1);
+    memory.record_requested(&settings, RepairAction::AbortTransfer { shard, from, to });
+    assert_eq!(memory.backoff_of(&replicate()).unwrap().count, 1);
 }

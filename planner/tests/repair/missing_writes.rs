@@ -8,11 +8,11 @@ use planner::names::ShardId;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
+use planner::repair::divergence::{COMPARISONS_TO_CONFIRM, Divergence, DivergenceState};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ComparedReplicas, MissingData, Ticks, behind, lacking, remember, short_of_points,
-    without_interrupted_writes,
+    ClockTicks, ComparedReplicas, MissingData, marks_for_lagging, replicas_behind, short_of_points,
+    update_marks, without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
@@ -23,7 +23,7 @@ use crate::guards::{
 };
 
 /// Builds the clocks of the replicas on peers 1, 2, …, each from the newest ticks of the writing peers 7 and 8.
-fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, Ticks> {
+fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, ClockTicks> {
     let seen = |[seven, eight]: &[u64; 2]| {
         let all = [((PeerId(7), 0), *seven), ((PeerId(8), 0), *eight)];
         // A replica omits any clock from which it has seen no write.
@@ -40,7 +40,7 @@ fn counts(all: &[u64]) -> BTreeMap<PeerId, u64> {
 fn an_interrupted_ordered_write_explains_one_tick_of_each_clock() {
     let behind = |all: &[[u64; 2]]| {
         let seen = without_interrupted_writes(ticks(all));
-        behind(&seen, &seen)
+        replicas_behind(&seen, &seen)
     };
     assert_eq!(behind(&[[5, 1], [4, 0], [4, 1]]), [].into());
     assert_eq!(behind(&[[5, 1], [4, 1], [3, 1]]), [THREE].into());
@@ -51,21 +51,22 @@ fn an_interrupted_ordered_write_explains_one_tick_of_each_clock() {
 fn a_stable_older_tick_means_a_missing_write() {
     let (none, second) = ([].into(), [TWO].into());
     let equal = ticks(&[[5, 5], [5, 5]]);
-    assert_eq!(behind(&equal, &equal), none);
+    assert_eq!(replicas_behind(&equal, &equal), none);
     let older = ticks(&[[5, 5], [5, 4]]);
-    assert_eq!(behind(&older, &older), second);
+    assert_eq!(replicas_behind(&older, &older), second);
     let never = ticks(&[[5, 5], [5, 0]]);
-    assert_eq!(behind(&never, &never), second);
+    assert_eq!(replicas_behind(&never, &never), second);
     // Writer 8 is active, so its clock is ignored. Writer 7 is idle, so its clock is still conclusive.
-    assert_eq!(behind(&ticks(&[[5, 4], [5, 4]]), &older), none);
+    assert_eq!(replicas_behind(&ticks(&[[5, 4], [5, 4]]), &older), none);
     let written = (ticks(&[[5, 4], [4, 4]]), ticks(&[[5, 9], [4, 8]]));
-    assert_eq!(behind(&written.0, &written.1), second);
+    assert_eq!(replicas_behind(&written.0, &written.1), second);
 }
 
 #[test]
 fn a_write_that_only_a_minority_has_condemns_no_replica() {
-    let lacking =
-        |behind: &[PeerId], replicas| lacking(&behind.iter().copied().collect(), replicas);
+    let lacking = |behind: &[PeerId], replicas| {
+        marks_for_lagging(&behind.iter().copied().collect(), replicas)
+    };
     let third: ComparedReplicas = [(THREE, Some(MissingData::Writes))].into();
     assert_eq!(lacking(&[THREE], 3), third);
     assert_eq!(lacking(&[THREE], 2), third);
@@ -85,9 +86,9 @@ fn writes_between_two_counts_do_not_make_a_replica_short_of_points() {
 #[test]
 fn a_mark_lasts_until_the_content_is_equal() {
     let known = [(ONE, MissingData::Writes), (TWO, MissingData::Points)].into();
-    assert_eq!(remember(&known, &ComparedReplicas::new()), known);
+    assert_eq!(update_marks(&known, &ComparedReplicas::new()), known);
     let equal = [(ONE, None), (TWO, None)].into();
-    assert_eq!(remember(&known, &equal), [].into());
+    assert_eq!(update_marks(&known, &equal), [].into());
     let found = [
         (ONE, Some(MissingData::Unclear)),
         (TWO, Some(MissingData::Unclear)),
@@ -100,29 +101,29 @@ fn a_mark_lasts_until_the_content_is_equal() {
         (TWO, MissingData::Points),
         (THREE, MissingData::Points),
     ];
-    assert_eq!(remember(&known, &found), all.into());
+    assert_eq!(update_marks(&known, &found), all.into());
 }
 
 fn look(divergence: &mut Divergence, seen: &[[u64; 2]]) -> Option<DivergenceState> {
     let change = divergence.record(&shard(0), Some(ticks(seen)));
-    change.map(|change| change.verdict)
+    change.map(|change| change.new_state)
 }
 
 #[test]
 fn a_stale_overwrite_is_found_while_others_write() {
     let mut divergence = Divergence::default();
     let mut verdicts = Vec::new();
-    for n in 0..=u64::from(LOOKS) {
+    for n in 0..=u64::from(COMPARISONS_TO_CONFIRM) {
         // Writer 8 adds points continuously, and replica 3 is missing the last write of writer 7.
         verdicts.push(look(&mut divergence, &[[5, n + 1], [5, n + 1], [4, n + 1]]));
-        let behind = divergence.behind(&shard(0));
+        let behind = divergence.replicas_behind(&shard(0));
         match n {
             0 => assert_eq!(behind, None, "not at rest yet"),
             _ => assert_eq!(behind, Some(&[THREE].into())),
         }
         assert_eq!(
             divergence.is_undecided(),
-            (1..u64::from(LOOKS)).contains(&n)
+            (1..u64::from(COMPARISONS_TO_CONFIRM)).contains(&n)
         );
     }
     assert_eq!(
@@ -163,13 +164,13 @@ fn unknown_clocks_neither_prove_nor_end_a_divergence() {
         assert_eq!(look(&mut divergence, &older), None);
         divergence.interrupted(|_| true);
     }
-    for _ in 0..=LOOKS {
+    for _ in 0..=COMPARISONS_TO_CONFIRM {
         look(&mut divergence, &older);
     }
     assert_eq!(divergence.record(&shard(0), None), None);
-    assert_eq!(divergence.behind(&shard(0)), None);
+    assert_eq!(divergence.replicas_behind(&shard(0)), None);
     assert_eq!(divergence.of(DivergenceState::Diverged).count(), 1);
-    divergence.keep(|_| false);
+    divergence.retain_shards(|_| false);
     assert_eq!(divergence.of(DivergenceState::Diverged).count(), 0);
 }
 
@@ -181,15 +182,15 @@ pub fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
 /// Like [`good`], but `c/0` has all three replicas, and the one on peer 2 is missing writes.
 pub fn incomplete() -> ClusterView {
     let mut view = good();
-    collection(&mut view).factor = 3;
+    collection(&mut view).replication_factor = 3;
     hold(&mut view, 0, FOUR, true);
     lack(&mut view, TWO, Some(MissingData::Writes));
     view
 }
 
 pub fn drain_first(view: &mut ClusterView) {
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
-    view.service.orders.leaving = Some(DrainOrder {
+    view.peers.get_mut(&ONE).unwrap().draining = true;
+    view.service.orders.drain = Some(DrainOrder {
         task: "t".into(),
         peer: ONE,
         why: DrainReason::Surplus,
@@ -219,7 +220,10 @@ fn an_active_replica_is_never_replaced_by_a_transfer() {
         view.peers.remove(&THREE);
         collection(&mut view).shards.remove(&ShardId(1));
         lack(&mut view, TWO, Some(mark));
-        assert_eq!(may(&view, replicate(ONE, TWO)), Err(Refusal::Target(TWO)));
+        assert_eq!(
+            may(&view, replicate(ONE, TWO)),
+            Err(Refusal::TargetIneligible(TWO))
+        );
         assert_eq!(planned(&view), None);
     }
 }
@@ -233,7 +237,7 @@ pub fn short() -> ClusterView {
     view.peers.remove(&THREE);
     collection(&mut view).shards.remove(&ShardId(1));
     // No replacement task is expected.
-    view.wanted_tasks = Some(3);
+    view.desired_tasks = Some(3);
     view
 }
 
@@ -261,11 +265,14 @@ fn a_complete_source_is_preferred_to_one_in_the_same_zone() {
 fn an_incomplete_replica_is_no_source_while_a_complete_one_may_return() {
     let mut view = short();
     live(&mut view, ONE, unsure());
-    assert_eq!(may(&view, replicate(TWO, FOUR)), Err(Refusal::Outdone(TWO)));
+    assert_eq!(
+        may(&view, replicate(TWO, FOUR)),
+        Err(Refusal::SourceMissingData(TWO))
+    );
     let shard = shard(0);
     let (from, to) = (TWO, FOUR);
     let shift = RepairAction::MoveReplica { shard, from, to };
-    assert_eq!(may(&view, shift), Err(Refusal::Outdone(TWO)));
+    assert_eq!(may(&view, shift), Err(Refusal::SourceMissingData(TWO)));
     live(&mut view, ONE, dead(LONG));
     assert_eq!(may(&view, replicate(TWO, FOUR)), Ok(()), "better than none");
 }
@@ -275,17 +282,20 @@ fn a_drop_never_leaves_only_incomplete_replicas() {
     let drop = drop_first();
     let mut ends = incomplete();
     unhold(&mut ends, 0, FOUR);
-    ends.peers.get_mut(&ONE).unwrap().details.ending = true;
-    assert_eq!(may(&ends, drop.clone()), Err(Refusal::LastCopy(shard(0))));
+    ends.peers.get_mut(&ONE).unwrap().details.is_stopping = true;
+    assert_eq!(
+        may(&ends, drop.clone()),
+        Err(Refusal::LastReplica(shard(0)))
+    );
     lack(&mut ends, TWO, None);
     assert_eq!(may(&ends, drop.clone()), Ok(()));
 
     let mut leaves = incomplete();
-    collection(&mut leaves).factor = 2;
+    collection(&mut leaves).replication_factor = 2;
     drain_first(&mut leaves);
     assert_eq!(
         may(&leaves, drop.clone()),
-        Err(Refusal::StillWanted(shard(0)))
+        Err(Refusal::StillDesired(shard(0)))
     );
     lack(&mut leaves, TWO, None);
     assert_eq!(may(&leaves, drop), Ok(()));
@@ -297,6 +307,6 @@ fn a_dead_peers_complete_replica_is_kept_while_the_only_other_one_is_stopping() 
     let mut view = incomplete();
     live(&mut view, ONE, dead(Duration::ZERO));
     assert_eq!(may(&view, drop.clone()), Ok(()));
-    view.peers.get_mut(&FOUR).unwrap().details.ending = true;
+    view.peers.get_mut(&FOUR).unwrap().details.is_stopping = true;
     assert!(matches!(may(&view, drop), Err(Refusal::TooSoon { .. })));
 }

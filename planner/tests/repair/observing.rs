@@ -13,7 +13,7 @@ use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
 use planner::repair::liveness::Liveness;
-use planner::repair::liveness_tracker::{DnsListing, PeerAnswer, PeerObservation};
+use planner::repair::liveness_tracker::{DnsListing, PeerObservation, ProbeResult};
 
 use crate::sim::{Sabotage, Sim, SimCollection, SimPeer, Task, task_of};
 
@@ -42,16 +42,16 @@ impl Sim {
             *other != peer && task.address == entry.address && other.0 > peer.0
         });
         let answer = |answers: bool| match (&entry.unclear, answers && !taken) {
-            (Some(why), _) => PeerAnswer::NotProbed(why.clone()),
-            (None, true) => PeerAnswer::Answers,
-            (None, false) => PeerAnswer::Unreachable,
+            (Some(why), _) => ProbeResult::NotProbed(why.clone()),
+            (None, true) => ProbeResult::Responds,
+            (None, false) => ProbeResult::Unreachable,
         };
         let running = !matches!(entry.task, Task::Dead);
         let listed = |p: &SimPeer| p.task != Task::Dead || self.now < p.silent_since + self.dns_lag;
         let answers = self.peers.values().filter(|p| listed(p)).count();
         PeerObservation {
             qdrant: answer(entry.task == Task::Up),
-            pid1: answer(matches!(entry.task, Task::Up | Task::Hung)),
+            entrypoint: answer(matches!(entry.task, Task::Up | Task::Hung)),
             heartbeat: match self.store {
                 true => Observed::Known(Some(entry.heartbeat)),
                 false => Observed::Unknown("the store does not answer".to_owned()),
@@ -64,7 +64,7 @@ impl Sim {
                 false => Observed::Unknown("DNS does not answer".to_owned()),
             },
             address_taken: Observed::Known(taken),
-            heard_by: entry.heard_by,
+            reachable_from: entry.heard_by,
         }
     }
 
@@ -76,11 +76,11 @@ impl Sim {
                 zone: entry.zone.clone(),
                 voter: entry.voter,
                 uri: format!("http://10.0.0.{}:6335/", entry.address),
-                leaving: entry.leaving,
+                draining: entry.leaving,
                 task: Some(task_of(*peer)),
                 details: NodeDetails {
-                    ending: entry.ending,
-                    lingers: entry.ending.then_some(false),
+                    is_stopping: entry.ending,
+                    is_lingering: entry.ending.then_some(false),
                     ready: entry.ready,
                     recovery: RecoveryStatus {
                         cannot_run: entry.cannot_run.then(|| "exit 101".to_owned()),
@@ -107,17 +107,17 @@ impl Sim {
         });
         ClusterView {
             local_peer: us,
-            commits: Observed::Known(self.commits()),
+            can_commit: Observed::Known(self.commits()),
             paused: self.paused.clone(),
-            wanted_tasks: self.wanted_tasks,
+            desired_tasks: self.wanted_tasks,
             peers: peers.collect(),
             collections: Observed::Known(collections.collect()),
             age: Duration::ZERO,
-            losses: self.losses.clone(),
+            lost_shards: self.losses.clone(),
             service: ServiceView {
-                complete: self.complete,
+                reached_initial_size: self.complete,
                 from_ecs: true,
-                wanted_revision: self.wanted_revision.clone(),
+                desired_revision: self.wanted_revision.clone(),
                 orders: self.orders.clone(),
                 waiting_tasks: self
                     .outside
@@ -125,8 +125,8 @@ impl Sim {
                     .map(|(id, zone)| (task_of(*id), outsider(zone.clone(), &self.revision)))
                     .collect(),
                 survivors: self.survivors.clone(),
-                extra: self.extra.clone(),
-                unlisted: self
+                extra_replicas: self.extra.clone(),
+                holders_outside_raft: self
                     .unlisted
                     .iter()
                     .map(|(peer, since)| (*peer, self.now.saturating_sub(*since)))
@@ -197,12 +197,12 @@ impl Sim {
             shard: transfer.shard,
             from: transfer.from,
             to: transfer.to,
-            sync: transfer.sync,
-            files: false,
-            stalled: self.now.saturating_sub(transfer.moved),
+            keeps_source: transfer.sync,
+            is_snapshot: false,
+            stalled_for: self.now.saturating_sub(transfer.moved),
         });
         Collection {
-            factor: collection.factor,
+            replication_factor: collection.factor,
             busy_with: collection
                 .resharding
                 .then_some(CollectionOperation::Resharding),

@@ -20,8 +20,8 @@ fn run(view: &mut ClusterView, peer: PeerId, release: Option<&str>) {
 #[test]
 fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
     for (from, to, expected) in [
-        (Some("1.18.3"), Some("1.19.0"), TransferMethod::Usual),
-        (Some("1.19.0"), Some("1.19.0"), TransferMethod::Usual),
+        (Some("1.18.3"), Some("1.19.0"), TransferMethod::Configured),
+        (Some("1.19.0"), Some("1.19.0"), TransferMethod::Configured),
         (
             Some("1.19.0"),
             Some("1.18.3"),
@@ -37,7 +37,7 @@ fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
             Some("1.19.0-dev"),
             TransferMethod::StreamRecords,
         ),
-        (Some("1.9.0"), Some("1.10.0"), TransferMethod::Usual),
+        (Some("1.9.0"), Some("1.10.0"), TransferMethod::Configured),
         // Tasks on older images do not report their Qdrant version.
         (None, Some("1.19.0"), TransferMethod::StreamRecords),
         (Some("1.18.3"), None, TransferMethod::StreamRecords),
@@ -63,7 +63,7 @@ fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
 fn recovering() -> ClusterView {
     let mut view = good();
     let mut files = transfer(1, ONE, TWO, Duration::ZERO);
-    files.files = true;
+    files.is_snapshot = true;
     collection(&mut view).transfers.push(files);
     run(&mut view, ONE, Some("1.19.0"));
     run(&mut view, TWO, Some("1.18.3"));
@@ -94,7 +94,7 @@ fn a_snapshot_transfer_to_an_older_version_restarts_with_stream_records() {
         Some(&restart())
     );
     let mut by_points = recovering();
-    collection(&mut by_points).transfers[0].files = false;
+    collection(&mut by_points).transfers[0].is_snapshot = false;
     let is_restart = |action: &RepairAction| matches!(action, RepairAction::RestartTransfer { .. });
     assert!(
         !planned(&by_points)
@@ -109,16 +109,16 @@ fn no_other_transfer_is_restarted() {
         &recovering(),
         |view| may(view, restart()),
         vec![
-            (|v| collection(v).transfers.clear(), Refusal::NotThere),
+            (|v| collection(v).transfers.clear(), Refusal::NotFound),
             (
-                |v| collection(v).transfers[0].files = false,
-                Refusal::Healthy,
+                |v| collection(v).transfers[0].is_snapshot = false,
+                Refusal::TransferHealthy,
             ),
-            (|v| run(v, TWO, Some("1.19.0")), Refusal::Healthy),
-            (|v| run(v, ONE, Some("1.18.3")), Refusal::Healthy),
+            (|v| run(v, TWO, Some("1.19.0")), Refusal::TransferHealthy),
+            (|v| run(v, ONE, Some("1.18.3")), Refusal::TransferHealthy),
             // If either Qdrant version is unknown, the target may be new enough for the snapshot.
-            (|v| run(v, TWO, None), Refusal::Healthy),
-            (|v| run(v, ONE, None), Refusal::Healthy),
+            (|v| run(v, TWO, None), Refusal::TransferHealthy),
+            (|v| run(v, ONE, None), Refusal::TransferHealthy),
             (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );

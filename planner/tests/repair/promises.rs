@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::ids::PeerId;
 use planner::names::Zone;
 use planner::obstacle::Obstacle;
-use planner::records::GrantKind;
+use planner::records::AdmissionKind;
 use planner::repair::action::RepairAction;
 
 use crate::sim::{Sim, SimCopy, SimTransfer, Task};
@@ -25,7 +25,9 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
         RepairAction::AbortTransfer { shard, from, to } => {
             Some(format!("transfer {shard} {from} {to}"))
         }
-        RepairAction::RaiseFactor { collection, .. } => Some(format!("collection {collection}")),
+        RepairAction::RaiseReplicationFactor { collection, .. } => {
+            Some(format!("collection {collection}"))
+        }
         _ => None,
     });
     match actions.len() > 1 && subjects.collect::<BTreeSet<_>>().len() < actions.len() {
@@ -114,10 +116,10 @@ pub fn fits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
 /// Checked when a task is admitted: the peers that hold data or are ready must keep a quorum even if all others,
 /// including the new one, fail. A single-peer cluster may always admit a second peer.
 pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
-    let RepairAction::Grant(grant) = action else {
+    let RepairAction::Admit(grant) = action else {
         return Ok(());
     };
-    if grant.kind != GrantKind::Join || sim.peers.len() == 1 {
+    if grant.kind != AdmissionKind::Join || sim.peers.len() == 1 {
         return Ok(());
     }
     let holds = |peer: &PeerId| {

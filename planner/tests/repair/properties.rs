@@ -7,20 +7,20 @@ use std::time::Duration;
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
-use planner::records::{GrantKind, NodeDetails, NodeResources, NodeState};
+use planner::records::{AdmissionKind, NodeDetails, NodeResources, NodeState};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::WaitingTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
-use planner::repair::extra_copies::{self, ExtraReplicaCount, ExtraReplicas};
+use planner::repair::extra_replicas::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard;
-use planner::repair::liveness::{DeathWitness, Liveness, UnsureReason};
-use planner::repair::measure::measure;
+use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::MissingData;
 use planner::repair::plan_repairs;
+use planner::repair::remaining_work::remaining_work;
 use planner::repair::settings::ControllerSettings;
 use proptest::prelude::*;
 
@@ -30,7 +30,7 @@ const UNIT: u64 = 4 << 20;
 
 fn settings() -> ControllerSettings {
     ControllerSettings {
-        wanted_factor: Some(2),
+        desired_factor: Some(2),
         surplus_delay: Duration::ZERO,
         ..ControllerSettings::default()
     }
@@ -38,11 +38,11 @@ fn settings() -> ControllerSettings {
 
 /// Updates the view as if this action had succeeded and nothing else had happened.
 pub fn complete(view: &mut ClusterView, action: &RepairAction) {
-    let mut copies = std::mem::take(&mut view.service.extra);
-    extra_copies::begun(&mut copies, view, action);
+    let mut copies = std::mem::take(&mut view.service.extra_replicas);
+    extra_replicas::record_action(&mut copies, view, action);
     carry_out(view, action);
     compare(&mut copies, view);
-    view.service.extra = copies;
+    view.service.extra_replicas = copies;
 }
 
 /// Records enough matching comparisons for the replicas to count as identical.
@@ -52,7 +52,7 @@ fn compare(extra: &mut ExtraReplicas, view: &ClusterView) {
         Some((shard.clone(), holders.map(|peer| (*peer, None)).collect()))
     };
     let found = extra.keys().filter_map(same).collect();
-    (0..2).for_each(|_| extra_copies::observe(extra, &found, view));
+    (0..2).for_each(|_| extra_replicas::observe(extra, &found, view));
 }
 
 fn carry_out(view: &mut ClusterView, action: &RepairAction) {
@@ -64,7 +64,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let index = transfers.position(is).unwrap();
             let transfer = entry.transfers.remove(index);
             let copies = &mut entry.shards.get_mut(&shard.shard).unwrap().replicas;
-            match transfer.sync {
+            match transfer.keeps_source {
                 true => drop(copies.insert(*to, copy(false, Some(1), Duration::ZERO))),
                 false => drop(copies.remove(to)),
             }
@@ -72,18 +72,18 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
         RepairAction::RestartTransfer { shard, from, to } => {
             let mut transfers = collection(view, &shard.collection).transfers.iter_mut();
             let is = |t: &&mut Transfer| t.shard == shard.shard && t.from == *from && t.to == *to;
-            transfers.find(is).unwrap().files = false;
+            transfers.find(is).unwrap().is_snapshot = false;
         }
         RepairAction::DropReplica { shard, peer } => {
             let entry = collection(view, &shard.collection);
             let shard = entry.shards.get_mut(&shard.shard).unwrap();
             shard.replicas.remove(peer).expect("a replica to drop");
         }
-        RepairAction::Grant(grant) => {
+        RepairAction::Admit(grant) => {
             // The task acts on the controller's permission immediately.
-            view.service.orders.grant = Some(grant.clone());
+            view.service.orders.admission = Some(grant.clone());
             match grant.kind {
-                GrantKind::Join => {
+                AdmissionKind::Join => {
                     let task = view.service.waiting_tasks.remove(&grant.task).unwrap();
                     let id = view.peers.keys().map(|id| id.0).max().unwrap().max(20);
                     let newcomer = Peer {
@@ -91,32 +91,32 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                         zone: task.zone,
                         voter: true,
                         uri: String::new(),
-                        leaving: false,
+                        draining: false,
                         task: Some(grant.task.clone()),
                         details: NodeDetails::default(),
                     };
                     view.peers.insert(PeerId(id + 1), newcomer);
                 }
-                GrantKind::Serve => {
+                AdmissionKind::Serve => {
                     let mut peers = view.peers.values_mut();
                     let peer = peers.find(|peer| peer.task.as_ref() == Some(&grant.task));
                     peer.unwrap().details.ready = true;
                 }
-                GrantKind::Quarantine => {}
+                AdmissionKind::Quarantine => {}
             }
         }
         RepairAction::Drain(leaving) => {
-            view.service.orders.leaving = Some(leaving.clone());
-            view.peers.get_mut(&leaving.peer).unwrap().leaving = true;
+            view.service.orders.drain = Some(leaving.clone());
+            view.peers.get_mut(&leaving.peer).unwrap().draining = true;
         }
-        RepairAction::LetEcsStop(leaving) | RepairAction::CallBack(leaving) => {
-            view.service.orders.leaving = Some(leaving.clone())
+        RepairAction::LetEcsStop(leaving) | RepairAction::RevokeRelease(leaving) => {
+            view.service.orders.drain = Some(leaving.clone())
         }
-        RepairAction::EndDrain(_) => view.service.orders.leaving = None,
-        RepairAction::Withdraw(grant) => {
-            assert_eq!(view.service.orders.grant.take().as_ref(), Some(grant));
+        RepairAction::EndDrain(_) => view.service.orders.drain = None,
+        RepairAction::WithdrawAdmission(grant) => {
+            assert_eq!(view.service.orders.admission.take().as_ref(), Some(grant));
         }
-        RepairAction::RecordLoss { shards, .. } => view.losses.extend(shards.iter().cloned()),
+        RepairAction::RecordLoss { shards, .. } => view.lost_shards.extend(shards.iter().cloned()),
         RepairAction::RemovePeer { peer }
         | RepairAction::RemoveLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer }
@@ -172,11 +172,11 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             resize(to, overwritten, bytes);
             resize(from, if moved { bytes } else { 0 }, 0);
         }
-        RepairAction::RaiseFactor {
+        RepairAction::RaiseReplicationFactor {
             collection: name,
             factor,
         } => {
-            collection(view, name).factor = *factor;
+            collection(view, name).replication_factor = *factor;
         }
     }
 }
@@ -214,7 +214,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
         let mut started = view.clone();
         for planned in &actions {
             assert_eq!(guard::may_act(&settings, &started, &planned.action), Ok(()));
-            started.assume(&planned.action);
+            started.apply_planned(&planned.action);
         }
         // Apply the actions in reverse, because concurrent actions may finish in any order. A move counts from its
         // start, so for moves the order of the plan is the one that matters.
@@ -222,9 +222,9 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
             actions.reverse();
         }
         for planned in &actions {
-            let before = measure(&settings, view);
+            let before = remaining_work(&settings, view);
             complete(view, &planned.action);
-            let after = measure(&settings, view);
+            let after = remaining_work(&settings, view);
             assert!(after < before, "{planned}\n{before:?}\n{after:?}");
         }
     }
@@ -233,10 +233,10 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
 
 fn liveness() -> impl Strategy<Value = Liveness> {
     let dead = |lasted| Liveness::Dead {
-        witnesses: [DeathWitness::NotInDns].into(),
+        witnesses: [DeathEvidence::NotInDns].into(),
         lasted,
     };
-    let (why, lasted) = (UnsureReason::NoWitness, LONG);
+    let (why, lasted) = (UnsureReason::NoEvidence, LONG);
     prop_oneof![
         6 => Just(Liveness::Alive),
         1 => Just(Liveness::Hung { lasted }),
@@ -252,8 +252,8 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
         9 => prop::sample::select(vec!["a", "b", "c", "d"]).prop_map(|z| Some(z.into())),
     ];
     let voter = prop::bool::weighted(0.9);
-    let leaving = prop::bool::weighted(0.1);
-    let ending = prop::bool::weighted(0.1);
+    let draining = prop::bool::weighted(0.1);
+    let is_stopping = prop::bool::weighted(0.1);
     let level = || prop::option::weighted(0.4, (0..200_u64).prop_map(|units| units * UNIT));
     let resources = (level(), level(), prop::bool::weighted(0.1));
     let resources = resources.prop_map(|(disk_free, memory_used, busy)| NodeResources {
@@ -265,22 +265,30 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
         ..NodeResources::default()
     });
     let runs = prop::sample::select(vec![None, Some("1.18.3"), Some("1.19.0"), Some("1.19.0")]);
-    (liveness, zone, voter, leaving, (ending, runs), resources).prop_map(
-        |(liveness, zone, voter, leaving, (ending, runs), resources)| Peer {
-            liveness,
-            zone,
-            voter,
-            uri: String::new(),
-            leaving,
-            task: None,
-            details: NodeDetails {
-                ending,
-                resources,
-                qdrant: runs.map(str::to_owned),
-                ..NodeDetails::default()
-            },
-        },
+    (
+        liveness,
+        zone,
+        voter,
+        draining,
+        (is_stopping, runs),
+        resources,
     )
+        .prop_map(
+            |(liveness, zone, voter, draining, (is_stopping, runs), resources)| Peer {
+                liveness,
+                zone,
+                voter,
+                uri: String::new(),
+                draining,
+                task: None,
+                details: NodeDetails {
+                    is_stopping,
+                    resources,
+                    qdrant: runs.map(str::to_owned),
+                    ..NodeDetails::default()
+                },
+            },
+        )
 }
 
 fn shard() -> impl Strategy<Value = Shard> {
@@ -310,27 +318,29 @@ fn some_collection() -> impl Strategy<Value = Observed<Collection>> {
     let shards = prop::collection::vec(shard(), 1..5);
     let kind = (any::<bool>(), any::<bool>());
     let ends = (0..4_u32, 1..=8_u64, 1..=8_u64, kind);
-    let stalled = prop::sample::select(vec![Duration::ZERO, LONG]);
-    let transfer = prop::option::weighted(0.2, (ends, stalled));
+    let stalled_for = prop::sample::select(vec![Duration::ZERO, LONG]);
+    let transfer = prop::option::weighted(0.2, (ends, stalled_for));
     let odd = (prop::bool::weighted(0.05), prop::bool::weighted(0.05));
-    (1..=4_u32, shards, transfer, odd).prop_map(|(factor, shards, transfer, odd)| {
+    (1..=4_u32, shards, transfer, odd).prop_map(|(replication_factor, shards, transfer, odd)| {
         let (resharding, unreadable) = odd;
         if unreadable {
             return Observed::Unknown("timed out".to_owned());
         }
         let shards: BTreeMap<ShardId, Shard> = (0..).map(ShardId).zip(shards).collect();
-        let transfer = transfer.map(|((shard, from, to, (sync, files)), stalled)| Transfer {
-            shard: ShardId(shard),
-            from: PeerId(from),
-            to: PeerId(to),
-            sync,
-            files,
-            stalled,
-        });
+        let transfer = transfer.map(
+            |((shard, from, to, (keeps_source, is_snapshot)), stalled_for)| Transfer {
+                shard: ShardId(shard),
+                from: PeerId(from),
+                to: PeerId(to),
+                keeps_source,
+                is_snapshot,
+                stalled_for,
+            },
+        );
         let transfers = transfer.into_iter();
         let transfers = transfers.filter(|t| shards.contains_key(&t.shard) && t.from != t.to);
         Observed::Known(Collection {
-            factor,
+            replication_factor,
             busy_with: resharding.then_some(CollectionOperation::Resharding),
             transfers: transfers.collect(),
             shards,
@@ -351,21 +361,21 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
                 peer.task = Some(TaskId(format!("task-{id}")));
             }
             let us = peers.get_mut(&PeerId(1)).unwrap();
-            (us.liveness, us.voter, us.leaving) = (Liveness::Alive, true, false);
+            (us.liveness, us.voter, us.draining) = (Liveness::Alive, true, false);
             let names = ["c", "d", "e"].map(CollectionName::from).into_iter();
             ClusterView {
                 local_peer: PeerId(1),
-                commits: Observed::Known(true),
+                can_commit: Observed::Known(true),
                 paused: None,
                 // No replacement task is expected.
-                wanted_tasks: Some(0),
+                desired_tasks: Some(0),
                 peers,
                 collections: Observed::Known(names.zip(collections).collect()),
                 age: Duration::ZERO,
-                losses: BTreeSet::new(),
+                lost_shards: BTreeSet::new(),
                 service: ServiceView {
-                    unlisted: [(PeerId(9), unlisted)].into(),
-                    complete: outside.1,
+                    holders_outside_raft: [(PeerId(9), unlisted)].into(),
+                    reached_initial_size: outside.1,
                     waiting_tasks: (0..outside.0).map(outsider).collect(),
                     ..ServiceView::default()
                 },
@@ -374,7 +384,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
     );
     (view, extra).prop_map(|(mut view, extra)| {
         // Record up to `extra` of each over-replicated shard's replicas as created by the controller.
-        let all = view.known().flat_map(|(name, entry)| {
+        let all = view.readable_collections().flat_map(|(name, entry)| {
             let shard = move |shard: &ShardId| ShardRef {
                 collection: name.clone(),
                 shard: *shard,
@@ -385,7 +395,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
             .filter_map(|shard| Some((shard, ExtraReplicaCount::of(extra?))))
             .collect();
         compare(&mut copies, &view);
-        view.service.extra = copies;
+        view.service.extra_replicas = copies;
         view
     })
 }
@@ -402,8 +412,8 @@ fn outsider(number: u32) -> (TaskId, WaitingTask) {
 
 fn healthy_peer() -> impl Strategy<Value = Peer> {
     peer(Just(Liveness::Alive)).prop_map(|mut peer| {
-        (peer.voter, peer.leaving) = (true, false);
-        peer.details.ending = false;
+        (peer.voter, peer.draining) = (true, false);
+        peer.details.is_stopping = false;
         peer.zone = peer.zone.or_else(|| Some("a".into()));
         peer
     })
@@ -464,7 +474,7 @@ proptest! {
     fn no_action_runs_while_raft_is_not_committing(mut view in view(peer(liveness()))) {
         let (settings, memory) = (settings(), ControllerMemory::default());
         let open = plan_repairs(&settings, &memory, &view);
-        view.commits = Observed::Known(false);
+        view.can_commit = Observed::Known(false);
         let closed = plan_repairs(&settings, &memory, &view);
         prop_assert!(closed.actions.is_empty());
         prop_assert_eq!(closed.withheld.map(|(planned, _)| planned), open.actions.first().cloned());
@@ -477,15 +487,15 @@ proptest! {
             match planned.action {
                 RepairAction::RemovePeer { peer }
                 | RepairAction::RemoveLearner { peer }
-                | RepairAction::RemoveLostPeer { peer } => prop_assert!(view.dead(peer)),
+                | RepairAction::RemoveLostPeer { peer } => prop_assert!(view.is_dead(peer)),
                 RepairAction::DropReplica { shard, peer } => {
                     let entry = &view.peers[&peer];
-                    let extra = view.service.extra.contains_key(&shard);
-                    prop_assert!(view.dead(peer) || entry.leaving || entry.is_stopping() || extra);
+                    let extra = view.service.extra_replicas.contains_key(&shard);
+                    prop_assert!(view.is_dead(peer) || entry.draining || entry.is_stopping() || extra);
                 }
                 RepairAction::RemoveStoppingPeer { peer } => {
                     let entry = &view.peers[&peer];
-                    prop_assert!(entry.leaving || entry.is_stopping());
+                    prop_assert!(entry.draining || entry.is_stopping());
                 }
                 RepairAction::ForgetUnlisted { peer } => prop_assert!(!view.peers.contains_key(&peer)),
                 _ => {}
@@ -505,25 +515,30 @@ proptest! {
         view.peers.values_mut().for_each(|peer| peer.details.resources = NodeResources::default());
         run_to_rest(&mut view);
         let zones: BTreeSet<_> = view.peers.values().map(|peer| &peer.zone).collect();
-        for (name, entry) in view.known() {
+        for (name, entry) in view.readable_collections() {
             for (id, shard) in &entry.shards {
                 let used: BTreeSet<_> = shard.replicas.keys().map(|p| &view.peers[p].zone).collect();
                 let wanted = shard.replicas.len().min(zones.len());
                 prop_assert_eq!(used.len(), wanted, "{}/{}", name, id.0);
-                prop_assert!(shard.replicas.len() >= (entry.factor as usize).min(view.peers.len()));
+                prop_assert!(shard.replicas.len() >= (entry.replication_factor as usize).min(view.peers.len()));
             }
         }
     }
 }
 
-pub fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> ClusterView {
+pub fn even_view(
+    zones: &[&str],
+    peers: usize,
+    shards: &[Vec<u64>],
+    replication_factor: u32,
+) -> ClusterView {
     let peers = (0..peers).map(|index| {
         let peer = Peer {
             liveness: Liveness::Alive,
             zone: Some(zones[index % zones.len()].into()),
             voter: true,
             uri: String::new(),
-            leaving: false,
+            draining: false,
             task: None,
             details: Default::default(),
         };
@@ -537,21 +552,21 @@ pub fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32)
             .collect(),
     });
     let entry = Collection {
-        factor,
+        replication_factor,
         busy_with: None,
         shards: (0..).map(ShardId).zip(shards).collect(),
         transfers: Vec::new(),
     };
     ClusterView {
         local_peer: PeerId(1),
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
         // No replacement task is expected.
-        wanted_tasks: Some(0),
+        desired_tasks: Some(0),
         peers: peers.collect(),
         collections: Observed::Known([("c".into(), Observed::Known(entry))].into()),
         age: Duration::ZERO,
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: Default::default(),
     }
 }

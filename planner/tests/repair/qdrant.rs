@@ -243,31 +243,31 @@ impl Sim {
                 self.losses.extend(shards.iter().cloned());
                 Ok(())
             }
-            RepairAction::Grant(grant) => {
-                self.orders.grant = Some(grant.clone());
+            RepairAction::Admit(grant) => {
+                self.orders.admission = Some(grant.clone());
                 Ok(())
             }
             RepairAction::Drain(leaving)
             | RepairAction::LetEcsStop(leaving)
-            | RepairAction::CallBack(leaving) => {
-                self.orders.leaving = Some(leaving.clone());
+            | RepairAction::RevokeRelease(leaving) => {
+                self.orders.drain = Some(leaving.clone());
                 if let Some(entry) = self.peers.get_mut(&leaving.peer) {
                     entry.leaving = true;
                 }
                 Ok(())
             }
             RepairAction::EndDrain(leaving) => {
-                self.orders.leaving = None;
+                self.orders.drain = None;
                 if let Some(entry) = self.peers.get_mut(&leaving.peer) {
                     entry.leaving = false;
                 }
                 Ok(())
             }
-            RepairAction::Withdraw(_) => {
-                self.orders.grant = None;
+            RepairAction::WithdrawAdmission(_) => {
+                self.orders.admission = None;
                 Ok(())
             }
-            RepairAction::RaiseFactor { collection, factor } => {
+            RepairAction::RaiseReplicationFactor { collection, factor } => {
                 self.collections.get_mut(collection).unwrap().factor = *factor;
                 Ok(())
             }

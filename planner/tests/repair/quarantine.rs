@@ -1,7 +1,7 @@
 //! The preconditions for allowing a task to quarantine its data.
 
 use planner::ids::{PeerId, TaskId};
-use planner::records::{Grant, GrantKind};
+use planner::records::{Admission, AdmissionKind};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::liveness::Liveness;
@@ -19,9 +19,9 @@ fn task() -> TaskId {
     TaskId("two".to_owned())
 }
 
-fn grant() -> Grant {
-    Grant {
-        kind: GrantKind::Quarantine,
+fn grant() -> Admission {
+    Admission {
+        kind: AdmissionKind::Quarantine,
         task: task(),
     }
 }
@@ -51,23 +51,23 @@ fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
             |v| collection(v).transfers.push(transfer(0, ONE, TWO, LONG)),
             under_way(0, ONE, TWO),
         ),
-        (|v| unhold(v, 0, ONE), Refusal::LastCopy(shard(0))),
-        (|v| hold(v, 1, ONE, false), Refusal::LastCopy(shard(1))),
+        (|v| unhold(v, 0, ONE), Refusal::LastReplica(shard(0))),
+        (|v| hold(v, 1, ONE, false), Refusal::LastReplica(shard(1))),
         (
             |v| {
                 unhold(v, 0, ONE);
                 hold(v, 0, FOUR, true);
-                of(v, FOUR).details.ending = true;
+                of(v, FOUR).details.is_stopping = true;
             },
-            Refusal::LastCopy(shard(0)),
+            Refusal::LastReplica(shard(0)),
         ),
         (
             |v| {
                 unhold(v, 0, ONE);
                 hold(v, 0, FOUR, true);
-                of(v, FOUR).leaving = true;
+                of(v, FOUR).draining = true;
             },
-            Refusal::LastCopy(shard(0)),
+            Refusal::LastReplica(shard(0)),
         ),
         (
             |v| {
@@ -75,28 +75,28 @@ fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
                 hold(v, 0, FOUR, true);
                 live(v, FOUR, Liveness::Hung { lasted: LONG });
             },
-            Refusal::LastCopy(shard(0)),
+            Refusal::LastReplica(shard(0)),
         ),
         (|v| live(v, TWO, Liveness::Alive), waits()),
         (|v| live(v, TWO, dead(LONG)), waits()),
         (|v| live(v, TWO, unsure()), waits()),
         (|v| of(v, TWO).details.recovery.cannot_run = None, waits()),
-        (|v| of(v, TWO).details.ending = true, waits()),
+        (|v| of(v, TWO).details.is_stopping = true, waits()),
         (|v| of(v, TWO).task = None, waits()),
         (|v| live(v, THREE, dead(LONG)), Refusal::StillListed(THREE)),
         (|v| live(v, THREE, unsure()), Refusal::StillListed(THREE)),
         (
-            |v| v.service.orders.grant = Some(grant()),
-            Refusal::GrantOut(grant()),
+            |v| v.service.orders.admission = Some(grant()),
+            Refusal::AdmissionOutstanding(grant()),
         ),
         (
-            |v| v.service.orders_unread = Some("timed out".to_owned()),
-            Refusal::OrdersUnread("timed out".to_owned()),
+            |v| v.service.orders_unreadable = Some("timed out".to_owned()),
+            Refusal::OrdersUnreadable("timed out".to_owned()),
         ),
     ];
     check(
         &looping(),
-        |view| may(view, RepairAction::Grant(grant())),
+        |view| may(view, RepairAction::Admit(grant())),
         changes,
     );
 }
@@ -114,12 +114,12 @@ fn quarantine_is_granted_on_request_and_revoked_when_no_longer_needed() {
     let mut view = looping();
     hold(&mut view, 0, FOUR, true);
     hold(&mut view, 1, FOUR, true);
-    assert_eq!(actions(&view), [RepairAction::Grant(grant())]);
+    assert_eq!(actions(&view), [RepairAction::Admit(grant())]);
     let mut out = view;
-    out.service.orders.grant = Some(grant());
+    out.service.orders.admission = Some(grant());
     assert_eq!(actions(&out), []);
     of(&mut out, TWO).details.recovery.cannot_run = None;
-    assert_eq!(actions(&out), [RepairAction::Withdraw(grant())]);
+    assert_eq!(actions(&out), [RepairAction::WithdrawAdmission(grant())]);
 }
 
 /// If the same fault affects every peer but the controller's, no healthy replica is left, so none may be quarantined.
@@ -141,7 +141,7 @@ fn a_fault_that_affects_all_replicas_permits_no_quarantine() {
         &view,
     );
     let given = plan.actions.iter().any(
-        |p| matches!(&p.action, RepairAction::Grant(grant) if grant.task == TaskId("t2".to_owned())),
+        |p| matches!(&p.action, RepairAction::Admit(grant) if grant.task == TaskId("t2".to_owned())),
     );
     assert!(!given, "the task holds the only replicas");
 }

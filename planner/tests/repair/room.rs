@@ -7,12 +7,12 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::DrainReason;
 use planner::repair::action::RepairAction;
+use planner::repair::alarms::{RepairAlarm, RepairAlarms};
 use planner::repair::cluster_view::{ClusterView, Replica};
-use planner::repair::concerns::{Concern, Concerns};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::waiting::Waiting;
+use planner::repair::wait_reason::WaitReason;
 use planner::repair::{RepairPlan, plan_repairs};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -50,7 +50,7 @@ fn needs(view: &ClusterView, action: &RepairAction, free: u64) {
     disk(&mut view, to, free);
     assert_eq!(may(&view, action.clone()), Ok(()));
     disk(&mut view, to, free - 1);
-    assert_eq!(may(&view, action.clone()), Err(Refusal::NoRoom(to)));
+    assert_eq!(may(&view, action.clone()), Err(Refusal::NoCapacity(to)));
 }
 
 #[test]
@@ -63,9 +63,9 @@ fn the_reserve_shrinks_with_the_urgency_of_the_transfer() {
     needs(&view, &replicate(1, TWO), GIB);
     view.peers.get_mut(&TWO).unwrap().zone = Some("a".into());
     needs(&view, &shift(FOUR), 3 * GIB);
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.peers.get_mut(&ONE).unwrap().draining = true;
     needs(&view, &shift(FOUR), 3 * GIB);
-    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    view.peers.get_mut(&ONE).unwrap().details.is_stopping = true;
     needs(&view, &shift(FOUR), 2 * GIB);
 }
 
@@ -75,7 +75,7 @@ fn data_that_is_arriving_or_not_measured_yet_takes_room() {
     replicas(&mut view, 0).for_each(|it| it.bytes = Some(MIB));
     replicas(&mut view, 1).for_each(|it| it.bytes = Some(2 * MIB));
     let mut arriving = view.clone();
-    arriving.assume(&replicate(1, FOUR));
+    arriving.apply_planned(&replicate(1, FOUR));
     needs(&arriving, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
     hold(&mut view, 1, FOUR, true);
     replicas(&mut view, 1).last().unwrap().bytes = None;
@@ -94,23 +94,23 @@ fn a_repair_or_drain_waits_until_the_replica_that_filled_its_best_target_is_meas
         hold(&mut view, 1, FOUR, true);
         replicas(&mut view, 1).last().unwrap().bytes = None;
         disk(&mut view, FOUR, 3 * GIB);
-        view.wanted_tasks = Some(3);
+        view.desired_tasks = Some(3);
         if drains {
-            view.peers.get_mut(&ONE).unwrap().leaving = true;
-            view.service.orders.leaving = Some(leaving(ONE, DrainReason::Surplus));
+            view.peers.get_mut(&ONE).unwrap().draining = true;
+            view.service.orders.drain = Some(leaving(ONE, DrainReason::Surplus));
             unhold(&mut view, 1, ONE);
             hold(&mut view, 1, TWO, true);
         } else {
             unhold(&mut view, 0, ONE);
             hold(&mut view, 0, THREE, true);
-            collection(&mut view).factor = 3;
+            collection(&mut view).replication_factor = 3;
             hold(&mut view, 1, TWO, true);
             view.peers.get_mut(&ONE).unwrap().zone = Some("b".into());
         }
         let target_after = |view: &ClusterView, seconds| {
             let (settings, mut memory) =
                 (ControllerSettings::default(), ControllerMemory::default());
-            memory.begin(&settings, replicate(1, FOUR));
+            memory.record_requested(&settings, replicate(1, FOUR));
             for step in [0, seconds] {
                 memory.observe(&settings, Duration::from_secs(step), view);
             }
@@ -136,7 +136,10 @@ fn a_replica_must_fit_in_memory() {
     replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
     assert_eq!(may(&view, replicate(0, FOUR)), Ok(()));
     replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB + 1));
-    assert_eq!(may(&view, replicate(0, FOUR)), Err(Refusal::NoRoom(FOUR)));
+    assert_eq!(
+        may(&view, replicate(0, FOUR)),
+        Err(Refusal::NoCapacity(FOUR))
+    );
 }
 
 #[test]
@@ -153,7 +156,7 @@ fn a_stopping_tasks_only_replica_needs_just_a_margin_and_prefers_a_target_with_r
     let mut view = one_zone(&[(1, GIB)]);
     replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
     let source = &mut view.peers.get_mut(&ONE).unwrap().details;
-    (source.ending, source.lingers) = (true, Some(false));
+    (source.is_stopping, source.is_lingering) = (true, Some(false));
     let roomy = view.peers[&TWO].clone();
     let resources = &mut view.peers.get_mut(&TWO).unwrap().details.resources;
     (resources.memory_limit, resources.memory_used) = (Some(4 * GIB), Some(3 * GIB));
@@ -169,12 +172,12 @@ fn a_stopping_tasks_only_replica_needs_just_a_margin_and_prefers_a_target_with_r
 fn a_running_transfer_delays_a_resynchronization_but_is_no_shortage() {
     let mut view = good();
     view.peers.remove(&THREE);
-    view.assume(&replicate(0, TWO));
+    view.apply_planned(&replicate(0, TWO));
     let is_short = |view: &ClusterView| {
         let plan = plan(view);
         assert!(plan.actions.is_empty(), "{plan:?}");
         let mut waiting = plan.waiting_on.iter();
-        waiting.any(|why| matches!(why, Waiting::NoRoom(_)))
+        waiting.any(|why| matches!(why, WaitReason::NoCapacity(_)))
     };
     // Half of shard 0 has arrived, and the failed replica of shard 1 does not grow.
     disk(&mut view, TWO, GIB + GIB / 2);
@@ -195,7 +198,7 @@ fn an_unknown_size_delays_optional_moves_but_no_repair() {
     let mut view = one_zone(&[(1, GIB), (1, GIB)]);
     assert_eq!(plan(&view).actions.len(), 1);
     replicas(&mut view, 1).for_each(|it| it.bytes = None);
-    assert_eq!(plan(&view).waiting_on, [Waiting::SizeUnknown(shard(1))]);
+    assert_eq!(plan(&view).waiting_on, [WaitReason::SizeUnknown(shard(1))]);
 }
 
 #[test]
@@ -204,8 +207,8 @@ fn a_shortage_raises_one_alarm_whose_text_ignores_small_changes() {
     let mut view = good();
     view.peers.remove(&THREE);
     hold(&mut view, 1, TWO, true);
-    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(3));
-    let mut concerns = Concerns::default();
+    (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(3));
+    let mut concerns = RepairAlarms::default();
     let mut alarms_after = |seconds: u64, free: u64| {
         disk(&mut view, FOUR, free);
         let (plan, memory) = (plan(&view), ControllerMemory::default());
@@ -213,7 +216,10 @@ fn a_shortage_raises_one_alarm_whose_text_ignores_small_changes() {
             concerns.observe(&settings, Duration::from_secs(1), &view, &memory, &[&plan]);
         }
         let alarms = concerns.alarms(&settings);
-        alarms.iter().map(Concern::to_string).collect::<Vec<_>>()
+        alarms
+            .iter()
+            .map(RepairAlarm::to_string)
+            .collect::<Vec<_>>()
     };
     assert!(alarms_after(10, 2 * GIB).is_empty());
     let expected = "2048 MiB of disk space is missing to repair 2 replicas, including one of shard c/0: deploy \
@@ -228,10 +234,10 @@ fn no_shortage_is_reported_while_a_replacement_task_is_expected() {
     let mut view = good();
     view.peers.remove(&THREE);
     hold(&mut view, 1, TWO, true);
-    (collection(&mut view).factor, view.wanted_tasks) = (3, Some(4));
+    (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(4));
     disk(&mut view, FOUR, 0);
     let waiting = plan(&view).waiting_on;
-    let expected = |why: &Waiting| matches!(why, Waiting::Replacement { .. });
+    let expected = |why: &WaitReason| matches!(why, WaitReason::Replacement { .. });
     assert!(
         waiting.len() == 2 && waiting.iter().all(expected),
         "{waiting:?}"

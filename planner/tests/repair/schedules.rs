@@ -98,7 +98,7 @@ fn settings() -> ControllerSettings {
     let seconds = Duration::from_secs;
     ControllerSettings {
         dead_timeout: seconds(20),
-        lost_copy_timeout: seconds(200),
+        lost_replica_timeout: seconds(200),
         replacement_wait: seconds(60),
         grace_period: seconds(60),
         stall_timeout: seconds(100),

@@ -9,7 +9,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::cluster_view::Pause;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::waiting::Waiting;
+use planner::repair::wait_reason::WaitReason;
 use planner::repair::{RepairPlan, plan_repairs};
 
 use crate::promises;
@@ -162,11 +162,11 @@ fn collection(sim: &mut Sim, name: &str, what: &str) -> anyhow::Result<()> {
 fn set(sim: &mut Sim, name: &str, value: &str) -> anyhow::Result<()> {
     match name {
         "gone" => sim.settings.dead_timeout = duration(value)?,
-        "lost" => sim.settings.lost_copy_timeout = duration(value)?,
+        "lost" => sim.settings.lost_replica_timeout = duration(value)?,
         "replacement" => sim.settings.replacement_wait = duration(value)?,
         "stall" => sim.settings.stall_timeout = duration(value)?,
         "transfer" => sim.transfer_time = duration(value)?,
-        "factor" => sim.settings.wanted_factor = Some(number(value)? as u32),
+        "factor" => sim.settings.desired_factor = Some(number(value)? as u32),
         "disk" => sim.disk = Some(number(value)? * GIB),
         "wanted" => sim.wanted_tasks = Some(number(value)? as usize),
         _ => bail!("unknown setting {name}"),
@@ -205,33 +205,33 @@ pub fn resting(sim: &Sim) -> bool {
         return false;
     };
     let busy = sim.collections.values().any(|c| !c.transfers.is_empty());
-    let time = |waiting: &Waiting| {
+    let time = |waiting: &WaitReason| {
         matches!(
             waiting,
-            Waiting::Unseen { .. }
-                | Waiting::Resting { .. }
-                | Waiting::Peer { .. }
-                | Waiting::LastCopies { .. }
-                | Waiting::Granted(_)
-                | Waiting::ReadyWaits { .. }
-                | Waiting::Replacement { .. }
-                | Waiting::BalanceLater { .. }
-                | Waiting::Unsettled(_)
-                | Waiting::Surplus { .. }
-                | Waiting::ExtraReplicas { .. }
-                | Waiting::Blocked { .. }
-                | Waiting::Recovering { .. }
+            WaitReason::ActionNotVisibleYet { .. }
+                | WaitReason::BackingOff { .. }
+                | WaitReason::PeerUnresponsive { .. }
+                | WaitReason::LastReplicas { .. }
+                | WaitReason::AdmissionOutstanding(_)
+                | WaitReason::ReadyWaits { .. }
+                | WaitReason::Replacement { .. }
+                | WaitReason::BalanceLater { .. }
+                | WaitReason::Unsettled(_)
+                | WaitReason::Surplus { .. }
+                | WaitReason::ExtraReplicas { .. }
+                | WaitReason::Blocked { .. }
+                | WaitReason::Recovering { .. }
         )
     };
     let ending = sim.peers.values().any(|p| p.ending && p.task != Task::Dead);
     let learners = sim.peers.values().any(|p| !p.voter && p.task == Task::Up);
-    let unnoticed = sim.peers.values().any(|p| p.task == Task::Dead) && plan.report.dead == 0;
+    let unnoticed = sim.peers.values().any(|p| p.task == Task::Dead) && plan.report.dead_peers == 0;
     sim.leader.is_some()
         && !busy
         && !learners
         && !ending
         && !unnoticed
-        && sim.orders.leaving.is_none()
+        && sim.orders.drain.is_none()
         && plan.actions.is_empty()
         && !plan.waiting_on.iter().any(time)
 }

@@ -90,21 +90,21 @@ pub fn plan(plan: &RepairPlan) -> String {
     writeln!(
         text,
         "      peers: {} alive, {} hung, {} unsure, {} dead",
-        r.alive, r.hung, r.unsure, r.dead
+        r.alive_peers, r.hung_peers, r.unsure_peers, r.dead_peers
     )
     .unwrap();
     write!(
         text,
         "      shards: {} of {} fully replicated",
-        r.complete, r.shards
+        r.complete_shards, r.shards
     )
     .unwrap();
     for (count, what) in [
-        (r.single, "with one healthy replica"),
-        (r.crowded, "unevenly spread across zones"),
-        (r.spare, "with extra replicas"),
-        (r.unavailable.len(), "without a healthy replica"),
-        (r.broken.len(), "lost and in need of a restore"),
+        (r.single_replica_shards, "with one healthy replica"),
+        (r.zone_imbalanced_shards, "unevenly spread across zones"),
+        (r.over_replicated_shards, "with extra replicas"),
+        (r.unavailable_shards.len(), "without a healthy replica"),
+        (r.lost_shards.len(), "lost and in need of a restore"),
     ] {
         if count > 0 {
             write!(text, ", {count} {what}").unwrap();

@@ -7,10 +7,10 @@ use std::time::Duration;
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef, Zone};
 use planner::obstacle::Obstacle;
-use planner::records::{ControllerOrders, GrantKind};
+use planner::records::{AdmissionKind, ControllerOrders};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::Pause;
-use planner::repair::extra_copies::{self, ExtraReplicas};
+use planner::repair::extra_replicas::{self, ExtraReplicas};
 use planner::repair::guard;
 use planner::repair::liveness_tracker::LivenessTracker;
 use planner::repair::memory::ControllerMemory;
@@ -254,11 +254,11 @@ impl Sim {
 
     /// Lets a task join, become ready or quarantine its data if the controller has permitted it.
     pub fn step_tasks(&mut self) {
-        let Some(grant) = self.orders.grant.clone().filter(|_| self.commits()) else {
+        let Some(grant) = self.orders.admission.clone().filter(|_| self.commits()) else {
             return;
         };
         let joins = |id: &&PeerId| task_of(**id) == grant.task;
-        if grant.kind == GrantKind::Join
+        if grant.kind == AdmissionKind::Join
             && let Some(id) = self.outside.keys().find(joins).copied()
         {
             let zone = self.outside.remove(&id).unwrap();
@@ -266,13 +266,13 @@ impl Sim {
             self.add_peer(zone.as_ref().map(|zone| zone.0.as_str()), None);
             self.next_peer = next;
         }
-        if grant.kind == GrantKind::Quarantine {
+        if grant.kind == AdmissionKind::Quarantine {
             self.quarantine(&grant.task);
         }
         let named = self.peers.iter_mut();
         let named = named.filter(|(id, peer)| task_of(**id) == grant.task && peer.voter);
         for (_, peer) in named.filter(|(_, peer)| peer.task == Task::Up) {
-            peer.ready |= grant.kind == GrantKind::Serve;
+            peer.ready |= grant.kind == AdmissionKind::Serve;
         }
     }
 
@@ -410,8 +410,8 @@ impl Sim {
             Some((shard.clone(), holders.map(|peer| (*peer, None)).collect()))
         };
         let found = self.extra.keys().filter_map(same).collect();
-        extra_copies::observe(&mut self.extra, &found, &view);
-        view.service.extra.clone_from(&self.extra);
+        extra_replicas::observe(&mut self.extra, &found, &view);
+        view.service.extra_replicas.clone_from(&self.extra);
         self.memory.observe(&self.settings, self.round, &view);
         let plan = plan_repairs(&self.settings, &self.memory, &view);
         // Like the real controller, check each precondition again on a fresh view before executing.
@@ -424,16 +424,17 @@ impl Sim {
                 Ok(()),
                 "the plan contains a forbidden action: {planned}"
             );
-            after.assume(&planned.action);
+            after.apply_planned(&planned.action);
             self.log(format!("{planned}"));
             match self.act(&planned.action) {
                 Ok(()) => {
-                    extra_copies::begun(&mut self.extra, &view, &planned.action);
-                    self.memory.begin(&self.settings, planned.action.clone());
+                    extra_replicas::record_action(&mut self.extra, &view, &planned.action);
+                    self.memory
+                        .record_requested(&self.settings, planned.action.clone());
                 }
                 Err(why) => {
                     self.log(format!("  refused: {why}"));
-                    self.memory.fail(&self.settings, &planned.action);
+                    self.memory.record_failure(&self.settings, &planned.action);
                 }
             }
         }

@@ -33,7 +33,7 @@ fn timed(what: &str, view: &ClusterView) -> RepairPlan {
 fn a_plan_for_a_thousand_nodes() {
     let mut view = large();
     let copies: usize = view
-        .known()
+        .readable_collections()
         .flat_map(|(_, c)| c.shards.values())
         .map(|s| s.replicas.len())
         .sum();
@@ -67,7 +67,9 @@ fn plans_with_many_moves_fill_every_slot_in_time() {
                 break;
             }
             moves += plan.actions.len();
-            plan.actions.iter().for_each(|it| view.assume(&it.action));
+            plan.actions
+                .iter()
+                .for_each(|it| view.apply_planned(&it.action));
         }
         // Fifteen sources and fifteen targets take part in up to 16 transfers each.
         assert!((200..=240).contains(&moves), "{moves}");

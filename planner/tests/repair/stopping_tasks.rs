@@ -28,19 +28,19 @@ fn a_stopping_tasks_replica_is_dropped_when_an_eligible_peer_has_another() {
         |view| may(view, drop.clone()),
         vec![
             (resharding, Refusal::CollectionBusy("c".into())),
-            (|v| ends(v, ONE), Refusal::LastCopy(shard(0))),
+            (|v| ends(v, ONE), Refusal::LastReplica(shard(0))),
             (
-                |v| v.peers.get_mut(&ONE).unwrap().leaving = true,
-                Refusal::LastCopy(shard(0)),
+                |v| v.peers.get_mut(&ONE).unwrap().draining = true,
+                Refusal::LastReplica(shard(0)),
             ),
-            (|v| live(v, ONE, unsure()), Refusal::LastCopy(shard(0))),
+            (|v| live(v, ONE, unsure()), Refusal::LastReplica(shard(0))),
             (
-                |v| v.peers.get_mut(&TWO).unwrap().details.ending = false,
-                Refusal::Answers(TWO),
+                |v| v.peers.get_mut(&TWO).unwrap().details.is_stopping = false,
+                Refusal::PeerAlive(TWO),
             ),
             (
                 |v| live(v, TWO, unsure()),
-                Refusal::Unsure(TWO, UnsureReason::NoWitness),
+                Refusal::Unsure(TWO, UnsureReason::NoEvidence),
             ),
             (
                 |v| {
@@ -62,20 +62,20 @@ fn a_stopping_task_without_replicas_leaves_raft_if_a_quorum_remains() {
         |view| may(view, RepairAction::RemoveStoppingPeer { peer: FOUR }),
         vec![
             (unread, dark()),
-            (|v| hold(v, 0, FOUR, false), Refusal::Holds(FOUR, 1)),
+            (|v| hold(v, 0, FOUR, false), Refusal::HoldsReplicas(FOUR, 1)),
             // Once removed from Raft, the peer would return errors to its remaining clients.
             (
-                |v| v.peers.get_mut(&FOUR).unwrap().details.lingers = Some(true),
-                Refusal::Lingers(FOUR),
+                |v| v.peers.get_mut(&FOUR).unwrap().details.is_lingering = Some(true),
+                Refusal::StillServingClients(FOUR),
             ),
             // Only one of the three remaining voters is alive.
-            (|v| live(v, TWO, unsure()), Refusal::Voters),
+            (|v| live(v, TWO, unsure()), Refusal::TooFewVoters),
             (
                 |v| {
                     ends(v, ONE);
                     ends(v, TWO);
                 },
-                Refusal::Voters,
+                Refusal::TooFewVoters,
             ),
         ],
     );
@@ -85,9 +85,9 @@ fn a_stopping_task_without_replicas_leaves_raft_if_a_quorum_remains() {
 fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
     let mut view = good();
     unhold(&mut view, 0, TWO);
-    collection(&mut view).factor = 1;
+    collection(&mut view).replication_factor = 1;
     ends(&mut view, ONE);
-    let protection = Some(planner::records::Protection::Held);
+    let protection = Some(planner::records::Protection::Active);
     view.peers.get_mut(&ONE).unwrap().details.protection = protection;
     let shift = RepairAction::MoveReplica {
         shard: shard(0),
@@ -99,8 +99,8 @@ fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
         |view| may(view, shift.clone()),
         vec![
             (unread, dark()),
-            (|v| ends(v, FOUR), Refusal::Target(FOUR)),
-            (|v| live(v, ONE, unsure()), Refusal::Source(ONE)),
+            (|v| ends(v, FOUR), Refusal::TargetIneligible(FOUR)),
+            (|v| live(v, ONE, unsure()), Refusal::SourceUnusable(ONE)),
             (resharding, Refusal::CollectionBusy("c".into())),
         ],
     );
@@ -110,9 +110,9 @@ fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
 fn a_drain_does_not_finish_moving_the_only_replica_to_a_stopping_task() {
     let mut view = good();
     unhold(&mut view, 0, TWO);
-    view.peers.get_mut(&ONE).unwrap().leaving = true;
+    view.peers.get_mut(&ONE).unwrap().draining = true;
     let (shard, from, to) = (shard(0), ONE, FOUR);
-    view.assume(&RepairAction::MoveReplica {
+    view.apply_planned(&RepairAction::MoveReplica {
         shard: shard.clone(),
         from,
         to,
@@ -121,8 +121,11 @@ fn a_drain_does_not_finish_moving_the_only_replica_to_a_stopping_task() {
     let abort = RepairAction::AbortTransfer { shard, from, to };
     let changes: Vec<Change> = vec![
         // The target may outlive the source.
-        (|v| ends(v, ONE), Refusal::Healthy),
-        (|v| collection(v).transfers[0].sync = true, Refusal::Healthy),
+        (|v| ends(v, ONE), Refusal::TransferHealthy),
+        (
+            |v| collection(v).transfers[0].keeps_source = true,
+            Refusal::TransferHealthy,
+        ),
     ];
     check(&view, |view| may(view, abort.clone()), changes);
 }
@@ -132,7 +135,9 @@ fn left_behind() -> ClusterView {
     let mut view = good();
     hold(&mut view, 0, NINE, true);
     hold(&mut view, 1, NINE, false);
-    view.service.unlisted.insert(NINE, Duration::from_secs(10));
+    view.service
+        .holders_outside_raft
+        .insert(NINE, Duration::from_secs(10));
     view
 }
 
@@ -149,10 +154,10 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
                 let peer = v.peers[&FOUR].clone();
                 v.peers.insert(NINE, peer);
             },
-            Refusal::Listed(NINE),
+            Refusal::StillInRaft(NINE),
         ),
         // The peer's absence was only just observed, so the grace period applies.
-        (|v| v.service.unlisted.clear(), too_soon(2)),
+        (|v| v.service.holders_outside_raft.clear(), too_soon(2)),
         (
             |v| {
                 v.service.survivors.insert(NINE);
@@ -171,7 +176,7 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
                 unhold(v, 0, NINE);
                 unhold(v, 1, NINE);
             },
-            Refusal::NotThere,
+            Refusal::NotFound,
         ),
         // The excluded peer has the only replica. As with a dead peer, its disk may still come back.
         (
@@ -185,17 +190,17 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             |v| {
                 live(v, ONE, unsure());
                 live(v, TWO, unsure());
-                v.service.unlisted.insert(NINE, LONG);
+                v.service.holders_outside_raft.insert(NINE, LONG);
             },
-            Refusal::CopyMayReturn(shard(0), ONE),
+            Refusal::ReplicaMayReturn(shard(0), ONE),
         ),
         (
             |v| {
                 unhold(v, 1, ONE);
                 unhold(v, 1, TWO);
-                v.service.unlisted.insert(NINE, LONG);
+                v.service.holders_outside_raft.insert(NINE, LONG);
             },
-            Refusal::NotRecorded(shard(1)),
+            Refusal::LossNotRecorded(shard(1)),
         ),
     ];
     let forget = |view: &ClusterView| may(view, RepairAction::ForgetUnlisted { peer: NINE });
@@ -204,13 +209,13 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
     let mut lost = left_behind();
     unhold(&mut lost, 1, ONE);
     unhold(&mut lost, 1, TWO);
-    lost.service.unlisted.insert(NINE, LONG);
+    lost.service.holders_outside_raft.insert(NINE, LONG);
     lost.service.survivors.insert(NINE);
     let record = RepairAction::RecordLoss {
         peer: NINE,
         shards: [shard(1)].into(),
     };
     assert_eq!(may(&lost, record), Ok(()));
-    lost.losses.insert(shard(1));
+    lost.lost_shards.insert(shard(1));
     assert_eq!(forget(&lost), Ok(()));
 }

@@ -79,7 +79,7 @@ fn small_shards_transfer_concurrently_but_not_alongside_a_large_one() {
     small(&mut full, &Vec::from_iter(0..26));
     assert!(matches!(
         may(&full, replicate(0, ONE, FOUR)),
-        Err(Refusal::Transfer { .. })
+        Err(Refusal::TransferInProgress { .. })
     ));
 }
 
@@ -89,7 +89,7 @@ fn a_shard_has_one_transfer_at_a_time_including_planned_ones() {
     small(&mut view, &[0, 1]);
     let first = replicate(0, ONE, FOUR);
     assert_eq!(may(&view, first.clone()), Ok(()));
-    view.assume(&first);
+    view.apply_planned(&first);
     assert_eq!(
         may(&view, replicate(0, TWO, FOUR)),
         Err(under_way(0, ONE, FOUR))
@@ -113,10 +113,10 @@ fn moves_run_concurrently_but_give_way_to_the_clients_of_a_busy_peer() {
         Err(under_way(10, TWO, FOUR))
     );
     assert_eq!(may(&view, replicate(0, ONE, FOUR)), Ok(()));
-    view.peers.get_mut(&ONE).unwrap().details.ending = true;
+    view.peers.get_mut(&ONE).unwrap().details.is_stopping = true;
     assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
     // A peer that is always busy still makes progress.
-    view.peers.get_mut(&ONE).unwrap().details.ending = false;
+    view.peers.get_mut(&ONE).unwrap().details.is_stopping = false;
     collection(&mut view).transfers.clear();
     assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
 }
@@ -124,18 +124,18 @@ fn moves_run_concurrently_but_give_way_to_the_clients_of_a_busy_peer() {
 #[test]
 fn an_urgent_transfer_overtakes_one_move_per_peer() {
     let mut view = busy(1, TWO, FOUR);
-    collection(&mut view).transfers[0].sync = false;
+    collection(&mut view).transfers[0].keeps_source = false;
     assert_eq!(may(&view, replicate(0, ONE, FOUR)), Ok(()));
     let blocked = Err(under_way(10, TWO, FOUR));
     assert_eq!(may(&view, shift(0, ONE, FOUR)), blocked);
 
     let mut overtaken = view.clone();
-    overtaken.assume(&replicate(0, ONE, FOUR));
+    overtaken.apply_planned(&replicate(0, ONE, FOUR));
     let second = may(&overtaken, replicate(1, ONE, FOUR));
     assert_eq!(second, Err(under_way(0, ONE, FOUR)));
 
     // A move off a stopping task is urgent itself.
-    view.peers.get_mut(&TWO).unwrap().details.ending = true;
+    view.peers.get_mut(&TWO).unwrap().details.is_stopping = true;
     assert_eq!(may(&view, replicate(0, ONE, FOUR)), blocked);
 }
 
@@ -169,7 +169,7 @@ fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     let sixth = view.peers[&TWO].clone();
     view.peers.insert(SIX, sixth);
     let entry = collection(&mut view);
-    entry.factor = 3;
+    entry.replication_factor = 3;
     let shards = shards.iter().map(|(id, holders)| {
         let copies = holders.iter().map(|peer| (*peer, copy(true)));
         let (key, copies) = (None, copies.collect());
@@ -242,7 +242,7 @@ fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
     let mut view = short(&[(0, crowded), (1, crowded), (2, &[ONE, TWO])]);
     small(&mut view, &[0, 1, 10, 11]);
     let running = [10, 11].map(|id| Transfer {
-        sync: false,
+        keeps_source: false,
         ..transfer(id, TWO, THREE, Duration::ZERO)
     });
     collection(&mut view).transfers.extend(running);
@@ -256,7 +256,7 @@ fn optional_moves_wait_for_a_peer_that_has_just_failed_but_not_forever() {
     let mut view = short(&[(0, &[ONE, TWO, SIX])]);
     let grace = ControllerSettings::default().grace_period;
     for (lasted, moves) in [(grace / 2, 0), (grace, 1)] {
-        let why = UnsureReason::NoWitness;
+        let why = UnsureReason::NoEvidence;
         live(&mut view, FOUR, Liveness::Unsure { why, lasted });
         assert_eq!(begun(&view, Duration::ZERO).len(), moves);
     }
@@ -270,7 +270,7 @@ fn few_optional_moves_run_while_clients_create_collections() {
     let mut start_after = |seconds| {
         memory.observe(&settings, Duration::from_secs(seconds), &view);
         let actions = plan_repairs(&settings, &memory, &view).actions;
-        actions.iter().for_each(|it| view.assume(&it.action));
+        actions.iter().for_each(|it| view.apply_planned(&it.action));
         actions.len()
     };
     assert_eq!([1, 4, 1].map(&mut start_after), [4, 0, 64]);

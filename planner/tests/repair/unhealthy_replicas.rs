@@ -34,10 +34,18 @@ fn an_unloaded_replica_does_not_count_and_is_replaced_immediately() {
         (Ok(()), Ok(()))
     );
 
-    view.peers.get_mut(&TWO).unwrap().details.health.unloaded = [shard(0)].into();
+    view.peers
+        .get_mut(&TWO)
+        .unwrap()
+        .details
+        .health
+        .unloaded_replicas = [shard(0)].into();
     view.mark_unloaded();
-    assert_eq!(ask(&view, &drop), Err(Refusal::LastCopy(shard(0))));
-    assert_eq!(ask(&view, &replicate(TWO, FOUR)), Err(Refusal::Source(TWO)));
+    assert_eq!(ask(&view, &drop), Err(Refusal::LastReplica(shard(0))));
+    assert_eq!(
+        ask(&view, &replicate(TWO, FOUR)),
+        Err(Refusal::SourceUnusable(TWO))
+    );
     assert_eq!(ask(&view, &replicate(ONE, TWO)), Ok(()));
 }
 
@@ -51,7 +59,7 @@ fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
     hold(&mut loaded, 0, FOUR, true);
     let mut unloaded = loaded.clone();
     let health = &mut unloaded.peers.get_mut(&TWO).unwrap().details.health;
-    health.unloaded = [shard(0)].into();
+    health.unloaded_replicas = [shard(0)].into();
     unloaded.mark_unloaded();
     let mut running = unloaded.clone();
     collection(&mut running).transfers = vec![transfer(0, ONE, TWO, Duration::ZERO)];
@@ -70,7 +78,7 @@ fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
         let mut memory = ControllerMemory::default();
         let first = overwrite(&memory).unwrap();
         if requested {
-            memory.begin(&settings, first);
+            memory.record_requested(&settings, first);
         }
         if observed {
             memory.observe(&settings, step, &running);
@@ -90,7 +98,7 @@ fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
 
 #[test]
 fn a_collection_is_left_alone_while_a_user_recovers_a_snapshot() {
-    let raise = RepairAction::RaiseFactor {
+    let raise = RepairAction::RaiseReplicationFactor {
         collection: "c".into(),
         factor: 3,
     };
@@ -113,5 +121,8 @@ fn no_replica_is_dropped_from_a_peer_that_transfers_another_shard_of_the_collect
     collection(&mut view).transfers = vec![transfer(1, TWO, FOUR, Duration::ZERO)];
     assert_eq!(ask(&view, &drop), Ok(()));
     collection(&mut view).transfers = vec![transfer(1, ONE, FOUR, Duration::ZERO)];
-    assert!(matches!(ask(&view, &drop), Err(Refusal::Transfer { .. })));
+    assert!(matches!(
+        ask(&view, &drop),
+        Err(Refusal::TransferInProgress { .. })
+    ));
 }

@@ -38,7 +38,9 @@ fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
             live(v, TWO, Liveness::Hung { lasted });
         }),
         ("only one other replica", |v| unhold(v, 0, ONE)),
-        ("too few other replicas", |v| collection(v).factor = 4),
+        ("too few other replicas", |v| {
+            collection(v).replication_factor = 4
+        }),
         ("another replica's task is stopping", |v| ends(v, ONE)),
         ("another replica's peer is unreachable", |v| {
             live(v, ONE, unsure())
@@ -47,7 +49,7 @@ fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
         ("a collection is unreadable", unread),
         ("resharding", resharding),
         ("Raft is not committing", |v| {
-            v.commits = Observed::Known(false)
+            v.can_commit = Observed::Known(false)
         }),
     ];
     for (what, change) in changes {

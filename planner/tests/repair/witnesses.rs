@@ -11,7 +11,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::clock_gaps::ClockGaps;
 use planner::repair::cluster_view::{ClusterView, ReplicaState};
-use planner::repair::content::{Values, agree, vote, witnesses};
+use planner::repair::content::{ReplicaValues, all_replicas_agree, vote, witnesses};
 use planner::repair::lineage::LineageTracker;
 
 use crate::content::values;
@@ -93,11 +93,11 @@ impl World {
     fn view(&self) -> ClusterView {
         let mut view = good();
         let mut peer = view.peers[&ONE].clone();
-        (peer.details.compares, peer.details.write_fence) = (true, true);
+        (peer.details.supports_comparison, peer.details.write_fence) = (true, true);
         view.peers = self.replicas.keys().map(|id| (*id, peer.clone())).collect();
         view.service.lineages = self.tracker.lineages().clone();
         let collection = collection(&mut view);
-        collection.factor = 3;
+        collection.replication_factor = 3;
         collection.shards.remove(&ShardId(1));
         let replicas = &mut collection.shards.get_mut(&ShardId(0)).unwrap().replicas;
         replicas.clear();
@@ -117,7 +117,7 @@ impl World {
         (self.is_observed, self.is_hidden) = (true, false);
     }
 
-    fn values(&self) -> Values {
+    fn values(&self) -> ReplicaValues {
         let digest = |value| values(&[value]).remove(&ONE).unwrap();
         let replicas = self.replicas.iter();
         replicas.map(|(peer, it)| (*peer, digest(it.1))).collect()
@@ -146,7 +146,7 @@ impl World {
             steps.extend((active.len() > 2 && active.contains(&ONE)).then_some(Step::Drain));
         }
         for peer in active.iter().copied() {
-            if agree(&self.values()) && !self.right().is_empty() {
+            if all_replicas_agree(&self.values()) && !self.right().is_empty() {
                 steps.push(Step::Lose(peer));
                 if self.sent == 1 {
                     steps.extend([true, false].map(|only| Step::Interrupt(peer, only)));
@@ -240,7 +240,7 @@ impl World {
                     let winner = self.replicas[&majority.source];
                     (self.replicas).extend(majority.outvoted.iter().map(|peer| (*peer, winner)));
                 }
-                self.was_equal = agree(&self.values());
+                self.was_equal = all_replicas_agree(&self.values());
             }
             Step::Conclude => {
                 self.tracker.verified(&shard(0));

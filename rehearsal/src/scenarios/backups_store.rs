@@ -150,7 +150,7 @@ async fn left_over(world: &World) -> Result<(), Failure> {
     let bare = world
         .efs
         .records()
-        .join(layout::SETS)
+        .join(layout::BACKUPS_FOLDER)
         .join("20200101T000000Z");
     let plant_partial = |folder: &Path, name: &str| {
         let id = "0123456789abcdef0123456789abcdef";

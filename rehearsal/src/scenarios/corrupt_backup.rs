@@ -100,7 +100,7 @@ async fn good(
         let wrong = verifications
             .iter()
             .flat_map(|verification| &verification.checked);
-        let wrong = wrong.filter(|checked| checked.wrong.is_some()).count();
+        let wrong = wrong.filter(|checked| checked.corruption.is_some()).count();
         let restored = verifications
             .iter()
             .filter(|verification| verification.level == VerificationLevel::L2);
@@ -141,8 +141,8 @@ async fn found(
         let verifications = reload(world, backup)?.verifications().ok()?;
         verifications.iter().find_map(|verification| {
             let mut all = verification.checked.iter();
-            let found = all.find(|checked| is(checked.wrong.is_some(), verification.level))?;
-            let wrong = found.wrong.as_deref().unwrap_or("good");
+            let found = all.find(|checked| is(checked.corruption.is_some(), verification.level))?;
+            let wrong = found.corruption.as_deref().unwrap_or("good");
             Some(format!(
                 "{}, shard {}: {wrong}",
                 verification.level, found.shard

@@ -333,5 +333,5 @@ fn newest(world: &World) -> Result<Option<Backup>, Failure> {
 
 fn is_final(backup: &Backup) -> bool {
     let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-    origin == Some(BackupOrigin::Stop)
+    origin == Some(BackupOrigin::Final)
 }

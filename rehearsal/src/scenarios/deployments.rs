@@ -319,7 +319,7 @@ async fn stops_with_a_final_backup(
         .await?;
     let backup = backups::all(world)?.pop().filter(|backup| {
         let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-        origin == Some(BackupOrigin::Stop)
+        origin == Some(BackupOrigin::Final)
     });
     match backup.map(|backup| backup.verify()).transpose()? {
         Some(saved) if saved >= written => Ok(()),

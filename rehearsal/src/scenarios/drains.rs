@@ -97,7 +97,7 @@ async fn target_stops(world: &World) -> Result<(), Failure> {
     world.ecs.scale(remaining);
     let target = world.transfer_target().await?;
     world.stop(&target, "it is the target of a move");
-    let reason = Purpose::TargetEnds.to_string();
+    let reason = Purpose::TargetStopping.to_string();
     let has_aborted = |task: &Arc<Task>| {
         std::fs::read_to_string(&task.log).is_ok_and(|log| log.contains(&reason))
     };

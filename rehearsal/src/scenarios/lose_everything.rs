@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 use planner::records::RESTORE_KEY;
 use planner::records::backup::ids::BackupId;
 
@@ -318,10 +318,10 @@ async fn operator_chooses(world: &World) -> Result<(), Failure> {
     let through = world
         .aim("a restore that waits for the operator", RESTORED, waits)
         .await?;
-    let ask = Ask {
+    let ask = RestoreRequest {
         owner: "rehearsal".to_owned(),
         backup: Some(older),
-        ..Ask::default()
+        ..RestoreRequest::default()
     };
     restores::decide(&through, &ask).await?;
     world.step(format!("the operator chooses backup {older}"));

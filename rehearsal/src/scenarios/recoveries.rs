@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
@@ -244,12 +244,12 @@ async fn daily_keys(world: &World) -> Result<(), Failure> {
 }
 
 async fn replace(world: &World, name: &str, backup: Option<BackupId>) -> Result<(), Failure> {
-    let ask = Ask {
+    let ask = RestoreRequest {
         owner: "rehearsal".to_owned(),
         collection: Some(name.into()),
         backup,
         replace: true,
-        ..Ask::default()
+        ..RestoreRequest::default()
     };
     finished(world, &restores::ask(&*world.leader()?, &ask).await?).await
 }
@@ -353,7 +353,7 @@ async fn sources(world: &World) -> Result<(), Failure> {
     world.ecs.scale(0);
     let last = || {
         let backup = newest(world).ok()?;
-        (backup.manifest.as_ref()?.origin == BackupOrigin::Stop).then_some(backup)
+        (backup.manifest.as_ref()?.origin == BackupOrigin::Final).then_some(backup)
     };
     same(&world.aim("the final backup", RESTORED, last).await?)?;
     world

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use entrypoint::restore::request::Ask;
-use planner::records::{MARK, RestoreJob, RestoreJobState};
+use entrypoint::restore::request::RestoreRequest;
+use planner::records::{JOB_TOKEN_FIELD, RestoreJob, RestoreJobState};
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, Points, begin, follower, setup_of_several};
@@ -96,7 +96,7 @@ pub(super) async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
 pub(super) async fn asked(
     world: &World,
     backup: &Backup,
-    more: Ask,
+    more: RestoreRequest,
 ) -> Result<RestoreJob, Failure> {
     let through = follower(world)?;
     let name = more.new_name.clone().map(|name| name.0);
@@ -111,8 +111,8 @@ pub(super) async fn asked(
     Ok(job)
 }
 
-fn of(backup: &Backup, more: Ask) -> Ask {
-    Ask {
+fn of(backup: &Backup, more: RestoreRequest) -> RestoreRequest {
+    RestoreRequest {
         owner: "rehearsal".to_owned(),
         backup: Some(backup.id),
         collection: Some(COLLECTION.into()),
@@ -120,10 +120,10 @@ fn of(backup: &Backup, more: Ask) -> Ask {
     }
 }
 
-pub(super) fn under(name: &str) -> Ask {
-    Ask {
+pub(super) fn under(name: &str) -> RestoreRequest {
+    RestoreRequest {
         new_name: Some(name.into()),
-        ..Ask::default()
+        ..RestoreRequest::default()
     }
 }
 
@@ -139,7 +139,7 @@ async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<()
     let limit = std::time::Instant::now() + RESTORED;
     loop {
         let there = restores::job(task).await;
-        let over = |there: RestoreJob| there.token == job.token && there.is_over();
+        let over = |there: RestoreJob| there.token == job.token && there.has_ended();
         if matches!(&there, Ok(Some(there)) if over(there.clone())) {
             return Ok(());
         }
@@ -157,7 +157,7 @@ async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob, Failure> {
     let limit = std::time::Instant::now() + RESTORED;
     loop {
         let there = now(world, job).await;
-        if let Some(over) = there.as_ref().filter(|there| there.is_over()) {
+        if let Some(over) = there.as_ref().filter(|there| there.has_ended()) {
             return Ok(over.clone());
         }
         if std::time::Instant::now() > limit {
@@ -280,11 +280,11 @@ async fn called_off(world: &World) -> Result<(), Failure> {
 /// A conflicting request is rejected and writes nothing.
 async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
     for (more, says) in [
-        (Ask::default(), "already"),
+        (RestoreRequest::default(), "already"),
         (
-            Ask {
-                switch: true,
-                ..Ask::default()
+            RestoreRequest {
+                switch_alias: true,
+                ..RestoreRequest::default()
             },
             "--as",
         ),
@@ -340,7 +340,7 @@ pub(super) async fn restored(
     let copied = points.copied(world, name, then)?;
     copied.audit(world).await?;
     let there = get(world, &format!("/collections/{name}")).await?;
-    match there.to_string().contains(MARK) {
+    match there.to_string().contains(JOB_TOKEN_FIELD) {
         true => Err(Failure::new(
             "the restore mark is removed",
             there.to_string(),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 
 use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
@@ -137,11 +137,11 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
         .upsert(&host, "docs", 0..POINTS, weight, "wait=true")
         .await?;
     made(world).await?;
-    let ask = Ask {
+    let ask = RestoreRequest {
         owner: "rehearsal".to_owned(),
         collection: Some("docs".into()),
         replace: true,
-        ..Ask::default()
+        ..RestoreRequest::default()
     };
     let job = match manual {
         true => Some(restores::ask(&*world.leader()?, &ask).await?),

@@ -8,7 +8,7 @@ use super::repairing::COLLECTION;
 use super::restore_beside::{
     BESIDE, Begun, asked, at_work, finished, get, restored, setup, under, untouched, with_a_backup,
 };
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-under-writers",
@@ -42,8 +42,8 @@ async fn switch(world: &World) -> Result<(), Failure> {
         backup,
     } = with_a_backup(world).await?;
     world.alias(COLLECTION, ALIAS).await?;
-    let more = Ask {
-        switch: true,
+    let more = RestoreRequest {
+        switch_alias: true,
         ..under(BESIDE)
     };
     let job = asked(world, &backup, more).await?;
@@ -61,9 +61,9 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
         backup,
     } = with_a_backup(world).await?;
     world.alias(COLLECTION, ALIAS).await?;
-    let more = Ask {
+    let more = RestoreRequest {
         replace: true,
-        ..Ask::default()
+        ..RestoreRequest::default()
     };
     // The writers continue. After the swap they write to the restored collection under the old name.
     let job = asked(world, &backup, more).await?;

@@ -148,7 +148,7 @@ async fn end_with_a_final_backup(world: &World) -> Result<(), Failure> {
     world.step(format!("all tasks exited with code 0 within {took:.1} s"));
     let backup = newest(world)?;
     let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-    if origin != Some(BackupOrigin::Stop) {
+    if origin != Some(BackupOrigin::Final) {
         let detail = format!("the newest backup, {}, has origin {origin:?}", backup.id);
         return Err(Failure::new("a final backup exists", detail));
     }

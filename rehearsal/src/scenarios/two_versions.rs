@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::VerificationLevel;
 
 use super::corrupt_backup::made;
@@ -119,7 +119,7 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
         Err(why) if why.to_string().contains("--newer-qdrant") => {}
         Err(why) => return Err(why),
     }
-    let wanted = Ask {
+    let wanted = RestoreRequest {
         newer_qdrant: true,
         ..from_newer
     };
@@ -243,7 +243,7 @@ pub(super) async fn restore(
     points: &Points,
     backup: &Backup,
     then: BTreeMap<u64, u64>,
-    wanted: Ask,
+    wanted: RestoreRequest,
 ) -> Result<(), Failure> {
     let name = wanted
         .new_name

@@ -37,7 +37,7 @@ pub(crate) struct Backup {
 /// # Errors
 /// When the store cannot be read or holds an invalid record.
 pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
-    let root = world.efs.records().join(layout::SETS);
+    let root = world.efs.records().join(layout::BACKUPS_FOLDER);
     let entries = match fs::read_dir(&root) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.context("list the backups")?,
@@ -110,7 +110,7 @@ pub(crate) fn left_over(world: &World) -> Result<Vec<PathBuf>> {
 /// # Errors
 /// When the store cannot be read.
 pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
-    let mut ahead = vec![world.efs.records().join(layout::SETS)];
+    let mut ahead = vec![world.efs.records().join(layout::BACKUPS_FOLDER)];
     let mut hidden = Vec::new();
     while let Some(folder) = ahead.pop() {
         let entries = match fs::read_dir(&folder) {
@@ -188,7 +188,7 @@ impl Backup {
 
     /// Whether this backup was started by the backup request with this token.
     pub(crate) fn answers(&self, token: &str) -> bool {
-        let asked = self.plan.as_ref().and_then(|plan| plan.asked.as_ref());
+        let asked = self.plan.as_ref().and_then(|plan| plan.requester.as_ref());
         asked.is_some_and(|asked| asked.token.0 == token)
     }
 
@@ -311,15 +311,15 @@ impl Backup {
                     bail!("{} has {} bytes and {sum}", file.path, bytes.len());
                 }
                 archive::verify(bytes.as_slice()).with_context(|| file.path.clone())?;
-                if file.before.points > file.after.points {
+                if file.points_before.points > file.points_after.points {
                     bail!(
                         "{} had {:?} and then {:?}",
                         file.path,
-                        file.before,
-                        file.after
+                        file.points_before,
+                        file.points_after
                     );
                 }
-                points += file.before.points;
+                points += file.points_before.points;
             }
         }
         Ok(points)

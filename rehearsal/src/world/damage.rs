@@ -108,11 +108,11 @@ impl Backup {
             (file.bytes, file.sha256) = (size, sum);
             Ok(())
         })?;
-        let part = layout::part(there.index, first.shard, first.peer);
+        let part = layout::upload_result_path(there.index, first.shard, first.peer);
         let part = self.folder.join(part);
         let text = fs::read(&part).context("read a part")?;
         let mut record: PartRecord = serde_json::from_slice(&text).context("read a part")?;
-        let PartOutcome::Taken(taken) = &mut record.outcome else {
+        let PartOutcome::Stored(taken) = &mut record.outcome else {
             bail!("the part record lists no file");
         };
         (taken.bytes, taken.sha256) = (size, sum);

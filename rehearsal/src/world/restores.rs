@@ -1,7 +1,7 @@
 //! Requests manual restores through a task's control API and reads their progress.
 
 use anyhow::{Context, Result, bail};
-use entrypoint::restore::request::{Ask, CallOff, Progress, Taken};
+use entrypoint::restore::request::{AcceptedRequest, CancelRestore, Progress, RestoreRequest};
 use planner::records::RestoreJob;
 use reqwest::{Method, StatusCode};
 use serde::Serialize;
@@ -11,20 +11,20 @@ use crate::ecs::task::Task;
 use crate::timing;
 
 /// Requests a manual restore into the running cluster.
-pub(crate) async fn ask(task: &Task, ask: &Ask) -> Result<RestoreJob> {
+pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob> {
     match request(task, Method::POST, Some(ask)).await? {
-        Taken::Job(job) => Ok(job),
-        Taken::Wish(wish) => bail!(
+        AcceptedRequest::Job(job) => Ok(job),
+        AcceptedRequest::Decision(wish) => bail!(
             "expected a restore job, but the request was treated as a disaster recovery decision: {wish:?}"
         ),
     }
 }
 
 /// Submits the operator's decision on a disaster recovery.
-pub(crate) async fn decide(task: &Task, ask: &Ask) -> Result<()> {
+pub(crate) async fn decide(task: &Task, ask: &RestoreRequest) -> Result<()> {
     match request(task, Method::POST, Some(ask)).await? {
-        Taken::Wish(_) => Ok(()),
-        Taken::Job(job) => bail!(
+        AcceptedRequest::Decision(_) => Ok(()),
+        AcceptedRequest::Job(job) => bail!(
             "expected a disaster recovery decision, but the request started a restore job: {job:?}"
         ),
     }
@@ -33,7 +33,7 @@ pub(crate) async fn decide(task: &Task, ask: &Ask) -> Result<()> {
 /// Cancels the running restore.
 pub(crate) async fn call_off(task: &Task, owner: &str) -> Result<RestoreJob> {
     let owner = owner.to_owned();
-    request(task, Method::DELETE, Some(&CallOff { owner })).await
+    request(task, Method::DELETE, Some(&CancelRestore { owner })).await
 }
 
 /// The latest manual restore that this task knows of.

@@ -23,10 +23,10 @@ use super::restore_routes::{Membership, from_leader, is_leader};
 use super::{Caller, OwnerQuery, Shared};
 use crate::backup::error::Rejected;
 use crate::backup::inventory::{BackupDetails, Catalog, RequestProgress};
-use crate::backup::pin::{Wish, pinned, unpinned};
+use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
 use crate::backup::request::{self, Record, RequestedBackup};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// How long to wait for Qdrant's collection names. A backup is described without them if Qdrant is slow.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ impl IntoResponse for Failure {
 }
 
 fn store_id(shared: &Shared) -> Result<StoreId> {
-    let id = shared.shared_status.borrow().status.store_id.clone();
+    let id = shared.shared_state.borrow().status.store_id.clone();
     id.context("this task has not read the cluster's identity from the store yet; retry")
 }
 
@@ -150,12 +150,12 @@ pub(super) async fn pin(
     Json(PinRequest { owner, reason }): Json<PinRequest>,
 ) -> Result<Json<PinResult>, Failure> {
     let (backup, ours) = (path.id()?, store_id(&shared)?);
-    let request = Wish {
+    let request = NewPin {
         backup,
         owner,
         reason,
     };
-    let done = pinned(shared.backups.inventory.store(), &ours, &request).await?;
+    let done = pin_backup(shared.backups.inventory.store(), &ours, &request).await?;
     let what = format!("pinned backup {backup}: {}", request.reason);
     caller.record(&request.owner, &what).await;
     Ok(Json(PinResult {
@@ -197,7 +197,7 @@ pub(super) async fn unpin(
             would_delete: Some(would_delete),
         }));
     }
-    let done = unpinned(inventory.store(), &ours, backup).await?;
+    let done = unpin_backup(inventory.store(), &ours, backup).await?;
     let owner = query.owner.as_deref().unwrap_or("unknown");
     caller
         .record(owner, &format!("unpinned backup {backup}"))
@@ -278,14 +278,18 @@ pub(super) async fn request_backup(
     Json(requested): Json<RequestedBackup>,
 ) -> Response {
     let membership = Membership::of(&shared);
-    match shared.backups.backup_requests.take(requested).await {
+    match shared.backups.backup_requests.submit(requested).await {
         Ok(record) => {
-            let (by, token, what) = (&record.by, &record.token, request::what(&record.scope));
+            let (by, token, what) = (
+                &record.by,
+                &record.token,
+                request::describe_scope(&record.scope),
+            );
             tracing::info!(event = events::BACKUP_ASKED, %token, "{by} requested {what}");
             caller.record(by, &format!("requested {what}")).await;
             (StatusCode::ACCEPTED, Json(record)).into_response()
         }
-        Err(error) => membership.error(error.code(), &chain(&error)),
+        Err(error) => membership.error(error.code(), &error_chain(&error)),
     }
 }
 
@@ -298,7 +302,7 @@ pub(super) async fn request_backup(
 pub(super) async fn requested_backup(State(shared): State<Shared>) -> Response {
     match shared.backups.backup_requests.waiting().await {
         Ok(record) => Json(record).into_response(),
-        Err(error) => Membership::of(&shared).error(error.code(), &chain(&error)),
+        Err(error) => Membership::of(&shared).error(error.code(), &error_chain(&error)),
     }
 }
 
@@ -343,7 +347,7 @@ pub(super) async fn request_progress(
         .inventory
         .request_progress(&token, at, is_removed)
         .await;
-    progress.explain(&shared.shared_status.borrow().status.backups.waits);
+    progress.explain(&shared.shared_state.borrow().status.backups.wait_reason);
     Ok(Json(progress))
 }
 

@@ -64,7 +64,7 @@ impl Caller {
     ) -> Self {
         let peer = peer.ip().to_canonical();
         let client = origin::forwarded_for(headers);
-        let status = &shared.shared_status.borrow().status;
+        let status = &shared.shared_state.borrow().status;
         Self {
             credential,
             from: client.unwrap_or(peer),

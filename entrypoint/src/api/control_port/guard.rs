@@ -52,12 +52,12 @@ pub(super) async fn guard(
         _ => None,
     };
     if let Some(rate) = rate {
-        rate.take(Instant::now())?;
+        rate.try_acquire(Instant::now())?;
     }
     if policy != Policy::Manage {
         return Ok(next.run(request).await);
     }
-    let mut request = limits::checked(request).await?;
+    let mut request = limits::read_limited_body(request).await?;
     let caller = Caller::new(&shared, credential, peer, request.headers(), is_forwarded);
     request.extensions_mut().insert(caller);
     // The server drops this future if the client disconnects. A change must not stop halfway or go unrecorded.

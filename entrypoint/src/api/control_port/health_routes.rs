@@ -9,7 +9,7 @@ use crate::api::grpc_health;
 
 pub(super) async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
     match shared
-        .shared_status
+        .shared_state
         .borrow()
         .is_alive(shared.liveness_timeout)
     {
@@ -23,11 +23,11 @@ pub(super) async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static
 
 /// Returns whether this task is ready, and the reason. A task whose reconcile loop is stuck is never ready.
 fn readiness(shared: &Shared) -> (bool, String) {
-    let shared_status = shared.shared_status.borrow();
-    match shared_status.is_alive(shared.liveness_timeout) {
+    let shared_state = shared.shared_state.borrow();
+    match shared_state.is_alive(shared.liveness_timeout) {
         true => (
-            shared_status.status.ready,
-            shared_status.status.ready_reason.clone(),
+            shared_state.status.ready,
+            shared_state.status.ready_reason.clone(),
         ),
         false => (false, "the reconcile loop has stopped".to_owned()),
     }

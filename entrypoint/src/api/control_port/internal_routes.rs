@@ -29,7 +29,7 @@ pub(super) async fn report(
     if let Some(address) = query.waits {
         shared.waiting_tasks.record(address);
     }
-    Json(shared.shared_status.borrow().status.report()).into_response()
+    Json(shared.shared_state.borrow().status.report()).into_response()
 }
 
 pub(super) async fn digests(
@@ -39,7 +39,7 @@ pub(super) async fn digests(
     if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
         return refusal;
     }
-    let uri = shared.shared_status.borrow().status.uri.parse();
+    let uri = shared.shared_state.borrow().status.uri.parse();
     let page = async { digest::page(shared.qdrant.at(uri?), request).await };
     match page.await {
         Ok(page) => Json(page).into_response(),
@@ -54,7 +54,7 @@ pub(super) async fn replica_sizes(
     if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
         return refusal;
     }
-    let pid = shared.shared_status.borrow().status.qdrant_pid();
+    let pid = shared.shared_state.borrow().status.qdrant_pid();
     let storage = shared.backups.monitoring.storage.clone();
     let measuring = tokio::task::spawn_blocking(move || local_sizes::measure(&storage, pid));
     match measuring.await.unwrap_or_else(|panic| Err(panic.into())) {
@@ -79,7 +79,7 @@ pub(super) async fn replica_loads(
 /// Returns a 409 response unless this task runs `peer`. IP addresses are reused, so a request that is meant for another
 /// task's peer can arrive here.
 fn refuse_other_peer(shared: &Shared, peer: PeerId) -> Option<Response> {
-    let is_other = shared.shared_status.borrow().status.peer_id != Some(peer);
+    let is_other = shared.shared_state.borrow().status.peer_id != Some(peer);
     is_other.then(|| {
         (
             StatusCode::CONFLICT,
@@ -94,6 +94,6 @@ pub(super) async fn backup_file(State(shared): State<Shared>, uri: Uri) -> Respo
     shared.backups.file_server.serve(uri.path()).await
 }
 
-pub(super) async fn other_store_file(State(shared): State<Shared>, asked: Uri) -> Response {
-    serve_other_store::serve(&shared.backups.sources, &shared.qdrant, asked.path()).await
+pub(super) async fn other_store_file(State(shared): State<Shared>, requested: Uri) -> Response {
+    serve_other_store::serve(&shared.backups.sources, &shared.qdrant, requested.path()).await
 }

@@ -49,7 +49,7 @@ impl Rate {
     }
 
     /// Counts a request, unless it is refused.
-    pub(super) fn take(&self, now: Instant) -> Result<(), Refusal> {
+    pub(super) fn try_acquire(&self, now: Instant) -> Result<(), Refusal> {
         let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
         let next = now.max(*full_at) + MINUTE / self.per_minute;
         let wait = next.saturating_duration_since(now + MINUTE);
@@ -65,7 +65,7 @@ impl Rate {
 }
 
 /// Reads the whole body, within the limits on its size and time.
-pub(super) async fn checked(request: Request) -> Result<Request, Refusal> {
+pub(super) async fn read_limited_body(request: Request) -> Result<Request, Refusal> {
     let (parts, body) = request.into_parts();
     let limit = BODY_KIB * 1024;
     let announced = parts.headers.get(CONTENT_LENGTH);
@@ -91,7 +91,7 @@ mod tests {
     fn a_rate_allows_a_burst_and_refills_despite_refused_requests() {
         let rate = Rate::new(6);
         let start = Instant::now();
-        let wait = |second| match rate.take(start + Duration::from_secs(second)) {
+        let wait = |second| match rate.try_acquire(start + Duration::from_secs(second)) {
             Ok(()) => 0,
             Err(Refusal::TooMany { retry_after, .. }) => retry_after,
             Err(other) => panic!("{other}"),
@@ -105,10 +105,10 @@ mod tests {
     async fn a_body_of_unknown_length_is_limited_in_size_and_time() {
         type Piece = std::io::Result<&'static str>;
         let endless = Body::from_stream(futures::stream::repeat_with(|| Piece::Ok("        ")));
-        let refusal = checked(Request::new(endless)).await.unwrap_err();
+        let refusal = read_limited_body(Request::new(endless)).await.unwrap_err();
         assert!(matches!(refusal, Refusal::TooLarge), "{refusal}");
         let stalled = Body::from_stream(futures::stream::pending::<Piece>());
-        let refusal = checked(Request::new(stalled)).await.unwrap_err();
+        let refusal = read_limited_body(Request::new(stalled)).await.unwrap_err();
         assert!(matches!(refusal, Refusal::TooSlow), "{refusal}");
     }
 }

@@ -80,7 +80,7 @@ pub(super) async fn page(State(shared): State<Shared>) -> Response {
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     let qdrant = shared.backups.monitoring.qdrant.recent().await;
     let samples = metrics::collect(
-        &shared.shared_status.borrow().status,
+        &shared.shared_state.borrow().status,
         qdrant,
         Timestamp::now(),
     );
@@ -92,7 +92,7 @@ pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     (status = 200, description = "The output of `entrypoint status --json`.", body = Object),
 ))]
 pub(super) async fn status(State(shared): State<Shared>) -> Response {
-    Json(&shared.shared_status.borrow().status).into_response()
+    Json(&shared.shared_state.borrow().status).into_response()
 }
 
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -118,13 +118,13 @@ pub(super) async fn plan(State(shared): State<Shared>, Query(query): Query<PlanQ
             Err(why) => (StatusCode::BAD_GATEWAY, format!("{why}\n")).into_response(),
         };
     }
-    let shared_status = shared.shared_status.borrow();
-    let mut plan = shown_plan::of_follower(&shared_status.status)
-        .unwrap_or_else(|| shared_status.status.controller.plan.clone());
+    let shared_state = shared.shared_state.borrow();
+    let mut plan = shown_plan::when_not_leader(&shared_state.status)
+        .unwrap_or_else(|| shared_state.status.controller.plan.clone());
     if let Some(plan) = plan.as_object_mut() {
         plan.insert(
             "divergence".to_owned(),
-            shared_status.status.comparison.divergence.clone(),
+            shared_state.status.comparison.divergence.clone(),
         );
     }
     Json(plan).into_response()
@@ -147,7 +147,7 @@ pub(super) async fn overview(
     State(shared): State<Shared>,
     Query(query): Query<ForwardQuery>,
 ) -> Response {
-    let mut ours = overview::of(&shared.shared_status.borrow().status);
+    let mut ours = overview::of(&shared.shared_state.borrow().status);
     if let Some(fields) = ours.as_object_mut() {
         let monitoring = &shared.backups.monitoring;
         let ports = json!({"http": monitoring.ports.http, "control": monitoring.control_port});
@@ -191,7 +191,7 @@ pub(super) async fn events() -> Response {
 ))]
 pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     match peers::of(
-        &shared.shared_status.borrow().status,
+        &shared.shared_state.borrow().status,
         shared.backups.monitoring.ports,
     ) {
         Some(peers) => Json(peers).into_response(),
@@ -232,7 +232,7 @@ async fn run_canary(shared: &Shared, own: bool) -> Response {
             }
         }
     }
-    match shared.backups.monitoring.canary.now().await {
+    match shared.backups.monitoring.canary.run_now().await {
         Ok(outcome) => Json(outcome).into_response(),
         Err(why) => (StatusCode::CONFLICT, format!("{why:#}\n")).into_response(),
     }
@@ -256,7 +256,7 @@ pub(super) async fn forward_to_leader(
     timeout: Duration,
 ) -> Option<Result<(StatusCode, Value)>> {
     let port = shared.backups.monitoring.control_port;
-    let at = overview::controller(&shared.shared_status.borrow().status, port)?;
+    let at = overview::controller(&shared.shared_state.borrow().status, port)?;
     let tls = shared.backups.monitoring.tls.as_ref();
     let scheme = match tls.and_then(Tls::between_tasks) {
         Some(_) => "https",
@@ -268,7 +268,7 @@ pub(super) async fn forward_to_leader(
     if let Some(key) = shared.keys.first() {
         request = request.header("api-key", key.expose());
     }
-    let asked = async {
+    let requested = async {
         let request = request.body(Bytes::new()).map_err(Broken::Request)?;
         let mut answer = shared.wire.send(request, timeout).await?;
         let mut body = Vec::new();
@@ -277,7 +277,7 @@ pub(super) async fn forward_to_leader(
         }
         Ok::<_, Broken>((answer.code(), body))
     };
-    let answer = asked.await.map_err(anyhow::Error::from);
+    let answer = requested.await.map_err(anyhow::Error::from);
     Some(answer.map(|(code, body)| {
         let code = StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY);
         let text = String::from_utf8_lossy(&body).into_owned();

@@ -21,8 +21,8 @@ pub(super) async fn set_pause(
     Json(request): Json<pause::Request>,
 ) -> (StatusCode, String) {
     let (owner, reason) = (
-        short_line(&request.owner, pause::SHOWN),
-        short_line(&request.reason, pause::SHOWN),
+        short_line(&request.owner, pause::MAX_SHOWN_CHARS),
+        short_line(&request.reason, pause::MAX_SHOWN_CHARS),
     );
     match pause::set(&shared.qdrant, request).await {
         Ok(until) => {
@@ -49,7 +49,7 @@ pub(super) async fn end_pause(
     caller: Caller,
     Query(by): Query<OwnerQuery>,
 ) -> (StatusCode, String) {
-    match pause::end(&shared.qdrant).await {
+    match pause::resume(&shared.qdrant).await {
         Ok(()) => {
             tracing::info!(event = events::RESUMED, "Controller resumed");
             caller.record(by.name(), "resumed the controller").await;
@@ -64,5 +64,5 @@ fn refused(error: &PauseError) -> (StatusCode, String) {
         PauseError::Invalid(_) => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, format!("{}\n", crate::log::chain(error)))
+    (code, format!("{}\n", crate::log::error_chain(error)))
 }

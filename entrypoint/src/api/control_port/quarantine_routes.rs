@@ -65,7 +65,7 @@ pub(super) async fn quarantined_data(
 fn local_archive(shared: &Shared, task: &TaskId) -> Result<Body> {
     ensure_is_local(shared, task)?;
     ensure!(
-        shared.shared_status.borrow().status.quarantined,
+        shared.shared_state.borrow().status.quarantined,
         "it has none"
     );
     let storage = shared.backups.monitoring.storage.clone();

@@ -69,8 +69,14 @@ pub(super) async fn rescue(
 }
 
 async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<RescueOutcome>> {
-    let own = shared.shared_status.borrow().status.report();
-    let others = shared.shared_status.borrow().status.seen.tasks.clone();
+    let own = shared.shared_state.borrow().status.report();
+    let others = shared
+        .shared_state
+        .borrow()
+        .status
+        .observations
+        .tasks
+        .clone();
     let reports: Vec<_> = others.values().chain([&own]).collect();
     let targets = targets(&request.remedy, &reports).map_err(anyhow::Error::msg)?;
     let mut tasks: Vec<_> = targets.iter().map(|report| report.task.clone()).collect();
@@ -126,15 +132,19 @@ async fn order_here(shared: &Shared, task: &TaskId, request: &RescueRequest) -> 
 
 /// Addresses are reused, so a request that is meant for another task can arrive here.
 pub(super) fn ensure_is_local(shared: &Shared, task: &TaskId) -> Result<()> {
-    let is_local = shared.shared_status.borrow().status.task == *task;
+    let is_local = shared.shared_state.borrow().status.task == *task;
     ensure!(is_local, "another task has its address now");
     Ok(())
 }
 
 /// Returns `None` for this task.
 pub(super) fn address_of_other(shared: &Shared, task: &TaskId) -> Result<Option<IpAddr>> {
-    let status = &shared.shared_status.borrow().status;
-    let found = status.seen.tasks.iter().find(|(_, it)| it.task == *task);
+    let status = &shared.shared_state.borrow().status;
+    let found = status
+        .observations
+        .tasks
+        .iter()
+        .find(|(_, it)| it.task == *task);
     match found {
         _ if status.task == *task => Ok(None),
         Some((address, _)) => Ok(Some(*address)),

@@ -8,7 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use planner::backup::restore::decision::DecidedRestore;
+use planner::backup::restore::decision::RestoreChoice;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NameChange, RestoreJob};
@@ -19,10 +19,10 @@ use utoipa::ToSchema;
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
 use super::{Caller, Shared};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::restore::request::{
-    Answer, Ask, CallOff, DeletedCollection, LocalView, RequestError, RestoreReport, RestoredBytes,
-    Taken,
+    AcceptedRequest, CancelRestore, DeletedCollection, LocalView, RequestError, RestoreReport,
+    RestoreRequest, RestoreResponse, RestoredBytes,
 };
 
 /// The body of `POST /v1/restores`. The fields are the flags of `entrypoint restore`.
@@ -71,7 +71,7 @@ struct StartedRestore {
     job: Option<Value>,
     /// A decision to use a backup for disaster recovery, or to accept a loss. `lost` lists the lost collections.
     #[schema(value_type = Option<Object>)]
-    wish: Option<Value>,
+    decision: Option<Value>,
     /// In a dry run, the collections that would be deleted, if there are any.
     deletes: Option<Vec<DeletedCollection>>,
 }
@@ -90,21 +90,25 @@ pub(super) async fn start(
     Json(body): Json<StartRestore>,
 ) -> Response {
     let (owner, dry_run) = (body.owner.clone(), body.dry_run);
-    let ask = Ask {
+    let request = RestoreRequest {
         owner: body.owner,
         backup: body.set,
         from: body.from,
         collection: body.collection.map(CollectionName),
         new_name: body.new_name.map(CollectionName),
-        switch: body.switch,
+        switch_alias: body.switch,
         replace: body.replace,
         accept_loss: body.accept_loss,
         newer_qdrant: body.newer_qdrant,
         dry_run,
     };
     let here = {
-        let status = &shared.shared_status.borrow().status;
-        let peers = status.seen.peers.iter().flat_map(|peers| peers.values());
+        let status = &shared.shared_state.borrow().status;
+        let peers = status
+            .observations
+            .peers
+            .iter()
+            .flat_map(|peers| peers.values());
         let others = peers.filter(|peer| peer.is_eligible());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         LocalView {
@@ -115,13 +119,20 @@ pub(super) async fn start(
         }
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
-    let taken = match requests.take(ask, here, body.expected_lost.as_ref()).await {
+    let taken = match requests
+        .submit(request, here, body.expected_lost.as_ref())
+        .await
+    {
         Ok(taken) => taken,
         Err(error) => return refused(&membership, &error),
     };
     if dry_run {
         return match requests.deletes(&taken).await {
-            Ok(deletes) => Json(Answer { taken, deletes }).into_response(),
+            Ok(deletes) => Json(RestoreResponse {
+                accepted: taken,
+                deletes,
+            })
+            .into_response(),
             Err(error) => refused(&membership, &error),
         };
     }
@@ -131,15 +142,19 @@ pub(super) async fn start(
 }
 
 /// Describes an accepted request for the change log.
-fn describe(taken: &Taken) -> String {
+fn describe(taken: &AcceptedRequest) -> String {
     let decision = match taken {
-        Taken::Job(job) => return describe_job(job),
-        Taken::Wish(decision) => decision,
+        AcceptedRequest::Job(job) => return describe_job(job),
+        AcceptedRequest::Decision(decision) => decision,
     };
-    let lost: Vec<_> = decision.lost.iter().map(ToString::to_string).collect();
-    let what = match decision.what {
-        DecidedRestore::Use(backup) => format!("chose backup {backup} for disaster recovery"),
-        DecidedRestore::AcceptLoss => "accepted data loss".to_owned(),
+    let lost: Vec<_> = decision
+        .lost_collections
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let what = match decision.choice {
+        RestoreChoice::UseBackup(backup) => format!("chose backup {backup} for disaster recovery"),
+        RestoreChoice::AcceptLoss => "accepted data loss".to_owned(),
     };
     match lost.is_empty() {
         true => what,
@@ -148,12 +163,18 @@ fn describe(taken: &Taken) -> String {
 }
 
 fn describe_job(job: &RestoreJob) -> String {
-    let pieces = job.pieces.iter().map(|(name, piece)| match piece.then {
-        NameChange::Nothing => format!("{} as {name}", piece.from),
-        NameChange::Name => piece.subject().to_string(),
-        NameChange::Switch => format!("{} as {name} (switching its aliases)", piece.subject()),
-        NameChange::Replace { .. } => format!("{} (replacing it)", piece.subject()),
-    });
+    let pieces = job
+        .collections
+        .iter()
+        .map(|(name, piece)| match piece.name_change {
+            NameChange::Nothing => format!("{} as {name}", piece.from),
+            NameChange::TakeFreeName => piece.existing_name().to_string(),
+            NameChange::SwitchAlias => format!(
+                "{} as {name} (switching its aliases)",
+                piece.existing_name()
+            ),
+            NameChange::Replace { .. } => format!("{} (replacing it)", piece.existing_name()),
+        });
     format!(
         "requested a restore from backup {}{}: {}",
         job.backup,
@@ -163,7 +184,7 @@ fn describe_job(job: &RestoreJob) -> String {
 }
 
 /// Cancels the running manual restore, and deletes the collections that it has created.
-#[utoipa::path(delete, path = "/v1/restores", operation_id = "cancel_restore", request_body = CallOff, responses(
+#[utoipa::path(delete, path = "/v1/restores", operation_id = "cancel_restore", request_body = CancelRestore, responses(
     (status = 202, description = "The job, which is being rolled back", body = Object),
     (status = 404, description = "No manual restore is running"),
     (status = 409, description = "A concurrent update overwrote the cancellation"),
@@ -172,10 +193,10 @@ fn describe_job(job: &RestoreJob) -> String {
 pub(super) async fn cancel(
     State(shared): State<Shared>,
     caller: Caller,
-    Json(by): Json<CallOff>,
+    Json(by): Json<CancelRestore>,
 ) -> Response {
     let membership = Membership::of(&shared);
-    match shared.backups.restore_requests.call_off(&by.owner).await {
+    match shared.backups.restore_requests.cancel(&by.owner).await {
         Ok(job) => {
             tracing::info!(
                 event = events::RESTORE_ASKED,
@@ -209,9 +230,12 @@ pub(super) async fn progress(
         Ok(records) => records,
         Err(error) => return refused(&Membership::of(&shared), &error),
     };
-    let recovering = records.everything.as_ref().is_some_and(|it| !it.finished);
-    let running = recovering || records.job.as_ref().is_some_and(|job| !job.is_over());
-    let restore = shared.shared_status.borrow().status.restore.clone();
+    let recovering = records
+        .disaster_recovery
+        .as_ref()
+        .is_some_and(|it| !it.finished);
+    let running = recovering || records.job.as_ref().is_some_and(|job| !job.has_ended());
+    let restore = shared.shared_state.borrow().status.restore.clone();
     let bytes = restore.bytes.filter(|_| running);
     Json(RestoreReport {
         records,
@@ -224,12 +248,16 @@ pub(super) async fn progress(
 }
 
 fn refused(membership: &Membership, error: &RequestError) -> Response {
-    membership.error(error.code(), &chain(error))
+    membership.error(error.code(), &error_chain(error))
 }
 
 pub(super) fn is_leader(shared: &Shared) -> bool {
-    let status = &shared.shared_status.borrow().status;
-    let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
+    let status = &shared.shared_state.borrow().status;
+    let leader = status
+        .observations
+        .raft
+        .as_ref()
+        .and_then(|raft| raft.leader);
     leader.is_some() && leader == status.peer_id
 }
 
@@ -258,7 +286,7 @@ pub(super) enum Membership {
 
 impl Membership {
     pub(super) fn of(shared: &Shared) -> Self {
-        let status = &shared.shared_status.borrow().status;
+        let status = &shared.shared_state.borrow().status;
         match status.role {
             Some(_) => Self::Member,
             None => Self::Outside(status.reason.clone()),

@@ -22,7 +22,7 @@ use crate::store::DirectoryStore;
 use planner::observed::Observed;
 use planner::records::{NodeReport, NodeState as TaskState};
 
-pub(crate) fn shared_status() -> SharedStatus {
+pub(crate) fn shared_status() -> SharedState {
     let address = [127, 0, 0, 1].into();
     let status = Status {
         state: TaskState::Empty,
@@ -30,7 +30,7 @@ pub(crate) fn shared_status() -> SharedStatus {
         oldest_qdrant: Observed::Known("1.19.0".to_owned()),
         ..Status::starting("vectors", &"t".into(), address, "http://127.0.0.1:6335")
     };
-    SharedStatus {
+    SharedState {
         signals: Default::default(),
         status,
         last_progress: Instant::now(),
@@ -38,16 +38,16 @@ pub(crate) fn shared_status() -> SharedStatus {
 }
 
 async fn start(
-    shared_status: SharedStatus,
+    shared_state: SharedState,
     keys: &[&str],
     timeout: Duration,
-) -> (String, watch::Sender<SharedStatus>) {
+) -> (String, watch::Sender<SharedState>) {
     // Nothing listens on this port.
     let nowhere = "127.0.0.1:1".parse::<SocketAddr>().unwrap();
     let nowhere = qdrant_api::BaseUrl::try_from(nowhere).unwrap();
     let qdrant = Client::new(nowhere, None, Duration::from_secs(1)).unwrap();
     serve_with(
-        shared_status,
+        shared_state,
         keys,
         timeout,
         qdrant,
@@ -99,25 +99,25 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
 
 /// Starts a control port in front of the given Qdrant, configured with `env`.
 pub(super) async fn serve_with(
-    shared_status: SharedStatus,
+    shared_state: SharedState,
     keys: &[&str],
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
-) -> (String, watch::Sender<SharedStatus>) {
-    serve_adjusted(shared_status, keys, timeout, qdrant, env, |_| ()).await
+) -> (String, watch::Sender<SharedState>) {
+    serve_adjusted(shared_state, keys, timeout, qdrant, env, |_| ()).await
 }
 
 /// Like [`serve_with`], but lets the test replace handles.
 pub(super) async fn serve_adjusted(
-    shared_status: SharedStatus,
+    shared_state: SharedState,
     keys: &[&str],
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
     adjust: impl FnOnce(&mut BackupHandles),
-) -> (String, watch::Sender<SharedStatus>) {
-    let (sender, reader) = watch::channel(shared_status);
+) -> (String, watch::Sender<SharedState>) {
+    let (sender, reader) = watch::channel(shared_state);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
     let keys = keys.iter().map(|key| Secret::new(*key)).collect();
@@ -274,13 +274,13 @@ async fn the_plan_of_a_follower_names_the_leader() {
     let leader = planner::ids::PeerId(7);
     let mut one = shared_status();
     one.status.peer_id = Some(planner::ids::PeerId(8));
-    one.status.seen.raft = Some(crate::runtime::status::Raft {
+    one.status.observations.raft = Some(crate::runtime::status::Raft {
         term: 1,
-        commit: 9,
+        commit_index: 9,
         committed: Instant::now(),
         pending: 0,
         leader: Some(leader),
-        failing: 0,
+        failing_peers: 0,
     });
     one.status.peers = vec![crate::runtime::status::Peer {
         id: leader,
@@ -304,13 +304,13 @@ async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
     let mut one = shared_status();
     let raft = crate::runtime::status::Raft {
         term: 1,
-        commit: 9,
+        commit_index: 9,
         committed: Instant::now(),
         pending: 0,
         leader: Some(planner::ids::PeerId(7)),
-        failing: 0,
+        failing_peers: 0,
     };
-    one.status.seen.raft = Some(raft);
+    one.status.observations.raft = Some(raft);
     one.status.peers = vec![crate::runtime::status::Peer {
         id: planner::ids::PeerId(7),
         uri: "http://127.0.0.1:6335".to_owned(),

@@ -10,11 +10,11 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::figures::Samples;
 use super::list::ALL;
-use crate::config::{Name, Period as Pause};
+use super::samples::Samples;
+use crate::config::{Period as Pause, SafeName};
 use crate::log;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 
 /// The prefix of alarm metrics. They are sent only while the alarm is active, so inactive alarms cost nothing.
 pub(crate) const ALARM_PREFIX: &str = "alarm_";
@@ -28,35 +28,41 @@ pub(super) fn is_shared(alarm: AlarmName) -> bool {
 
 /// Logs one line per interval until the process exits. `namespace` defaults to the service name.
 pub(crate) async fn run(
-    mut shared_status: watch::Receiver<SharedStatus>,
+    mut shared_state: watch::Receiver<SharedState>,
     pause: Pause,
-    namespace: Option<Name>,
+    namespace: Option<SafeName>,
 ) {
     let Pause::Every(pause) = pause else { return };
     loop {
-        let raised = raised_within(&mut shared_status, pause).await;
+        let raised = raised_within(&mut shared_state, pause).await;
         let now = Timestamp::now();
         let line = {
-            let status = &shared_status.borrow().status;
-            let namespace = namespace.as_ref().map_or(&*status.service, Name::as_str);
+            let status = &shared_state.borrow().status;
+            let namespace = namespace
+                .as_ref()
+                .map_or(&*status.service, SafeName::as_str);
             line(&raised, &super::collect(status, None, now), namespace, now)
         };
-        log::plain(&line);
+        log::write_verbatim(&line);
     }
 }
 
 /// Collects every alarm that is active at any moment of the interval. Some alarms, such as cluster loss, clear too
 /// quickly to be caught by sampling.
 pub(crate) async fn raised_within(
-    shared_status: &mut watch::Receiver<SharedStatus>,
+    shared_state: &mut watch::Receiver<SharedState>,
     pause: Duration,
 ) -> BTreeSet<AlarmName> {
     let end = Instant::now() + pause;
     let mut all = BTreeSet::new();
     loop {
-        let seen = shared_status.borrow_and_update().status.raised.clone();
+        let seen = shared_state
+            .borrow_and_update()
+            .status
+            .active_alarms
+            .clone();
         all.extend(seen.into_iter().map(|raised| raised.name));
-        match timeout_at(end, shared_status.changed()).await {
+        match timeout_at(end, shared_state.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => {
                 sleep_until(end).await;

@@ -5,8 +5,8 @@ use planner::records::backup::{BackupOrigin, VerificationLevel};
 use planner::repair::liveness::Liveness;
 use planner::time::Utc;
 
-use super::figures::Samples;
 use super::list as m;
+use super::samples::Samples;
 use crate::runtime::status::Backup;
 use crate::runtime::status::Status;
 
@@ -17,13 +17,13 @@ pub(super) fn member(samples: &mut Samples, status: &Status) {
         &m::GENERATION,
         generation.map(|generation| generation.number),
     );
-    if let Some(raft) = &status.seen.raft {
+    if let Some(raft) = &status.observations.raft {
         samples.put(&m::LEADS, Some(status.role.as_deref() == Some("Leader")));
         samples.put(&m::LEADER_KNOWN, Some(raft.leader.is_some()));
         samples.put(&m::COMMIT_AGE, Some(raft.committed.elapsed()));
-        samples.put(&m::FAILING_NODES, Some(raft.failing));
+        samples.put(&m::FAILING_NODES, Some(raft.failing_peers));
     }
-    let Some(peers) = &status.seen.peers else {
+    let Some(peers) = &status.observations.peers else {
         return;
     };
     // `peers` excludes the local node, which counts as alive because its Qdrant returned the peer list.
@@ -43,7 +43,7 @@ pub(super) fn member(samples: &mut Samples, status: &Status) {
         ("unsure", unsure),
         ("dead", dead),
     ] {
-        samples.with(&m::NODES, &[("state", state)], Some(count));
+        samples.put_labeled(&m::NODES, &[("state", state)], Some(count));
     }
     samples.put(&m::NODES_SILENT, Some(hung + unsure + dead));
     let others = peers.values().filter(|peer| peer.voter).count();
@@ -64,8 +64,8 @@ pub(super) fn controller(samples: &mut Samples, status: &Status) {
         .progress
         .filter(|_| !status.restore.activity.is_empty())
     {
-        samples.with(&m::RESTORE_COLLECTIONS, &[("state", "done")], Some(done));
-        samples.with(
+        samples.put_labeled(&m::RESTORE_COLLECTIONS, &[("state", "done")], Some(done));
+        samples.put_labeled(
             &m::RESTORE_COLLECTIONS,
             &[("state", "left")],
             all.checked_sub(done),
@@ -75,28 +75,31 @@ pub(super) fn controller(samples: &mut Samples, status: &Status) {
         return;
     }
     samples.put(&m::SHARDS, Some(report.shards));
-    let copies = &seen.replicas;
-    let complete = report.shards.saturating_sub(copies.short);
+    let replicas = &seen.replicas;
+    let complete = report.shards.saturating_sub(replicas.under_replicated);
     samples.put(&m::SHARDS_COMPLETE, Some(complete));
-    samples.put(&m::SHARDS_INCOMPLETE, Some(copies.short));
-    samples.put(&m::SHARDS_ONE_COPY, Some(report.single));
-    samples.put(&m::SHARDS_ZONE_SHORT, Some(report.crowded));
-    samples.put(&m::SHARDS_UNAVAILABLE, Some(report.unavailable.len()));
-    samples.put(&m::SHARDS_LOST, Some(report.broken.len()));
+    samples.put(&m::SHARDS_INCOMPLETE, Some(replicas.under_replicated));
+    samples.put(&m::SHARDS_ONE_COPY, Some(report.single_replica_shards));
+    samples.put(&m::SHARDS_ZONE_SHORT, Some(report.zone_imbalanced_shards));
+    samples.put(
+        &m::SHARDS_UNAVAILABLE,
+        Some(report.unavailable_shards.len()),
+    );
+    samples.put(&m::SHARDS_LOST, Some(report.lost_shards.len()));
     samples.put(&m::SHARDS_DIVERGED, Some(status.comparison.diverged.len()));
     for (shard, at) in &status.comparison.compared {
         let id = shard.shard.0.to_string();
         let labels = [("collection", shard.collection.0.as_str()), ("shard", &id)];
-        samples.with(&m::COMPARISON_AGE, &labels, Some(at.elapsed()));
+        samples.put_labeled(&m::COMPARISON_AGE, &labels, Some(at.elapsed()));
     }
     samples.put(&m::COMPARED_POINTS, Some(status.comparison.compared_points));
-    samples.put(&m::COPIES_WANTED, Some(copies.wanted));
-    samples.put(&m::COPIES_ACTIVE, Some(copies.active));
+    samples.put(&m::COPIES_WANTED, Some(replicas.desired));
+    samples.put(&m::COPIES_ACTIVE, Some(replicas.active));
     let transfers = view
-        .known()
+        .readable_collections()
         .map(|(_, collection)| collection.transfers.len());
     samples.put(&m::TRANSFERS, Some(transfers.sum::<usize>()));
-    let repair = &status.controller.repair;
+    let repair = &status.controller.under_replication;
     let running = repair.since.map(|since| since.elapsed());
     samples.put(&m::REPAIR_AGE, Some(running.unwrap_or_default()));
     samples.put(&m::REPAIR_LAST, repair.last);
@@ -104,7 +107,7 @@ pub(super) fn controller(samples: &mut Samples, status: &Status) {
 
 /// Adds the metrics about backups and their verification.
 pub(super) fn backups(samples: &mut Samples, status: &Status, now: Timestamp) {
-    if let Some(kept) = &status.backups.kept {
+    if let Some(kept) = &status.backups.summary {
         samples.put(&m::SETS_MISSED, Some(kept.missed));
         samples.put(
             &m::SET_AGE,
@@ -113,7 +116,7 @@ pub(super) fn backups(samples: &mut Samples, status: &Status, now: Timestamp) {
         // Skip manual backups, which may contain only one collection.
         let regular = |one: &&Backup| {
             one.origin
-                .is_some_and(|origin| origin != BackupOrigin::Hand)
+                .is_some_and(|origin| origin != BackupOrigin::Manual)
         };
         let newest = kept.all.iter().rev().find(regular);
         samples.put(&m::SET_BYTES, newest.and_then(|newest| newest.bytes));
@@ -125,16 +128,16 @@ pub(super) fn backups(samples: &mut Samples, status: &Status, now: Timestamp) {
     };
     for (level, backup) in &verifications.newest {
         let labels = [("level", name(*level))];
-        samples.with(&m::PROOF_SET_AGE, &labels, Some(age(backup.time(), now)));
+        samples.put_labeled(&m::PROOF_SET_AGE, &labels, Some(age(backup.time(), now)));
     }
-    for (level, time) in &verifications.last {
-        samples.with(
+    for (level, time) in &verifications.last_passed {
+        samples.put_labeled(
             &m::PROOF_AGE,
             &[("level", name(*level))],
             Some(age(*time, now)),
         );
     }
-    samples.put(&m::SETS_BAD, Some(verifications.bad.len()));
+    samples.put(&m::SETS_BAD, Some(verifications.corrupt_backups.len()));
 }
 
 /// Adds the metrics of the last canary run.
@@ -147,7 +150,7 @@ pub(super) fn canary(samples: &mut Samples, status: &Status, now: Timestamp) {
     samples.put(&m::CANARY_AGE, Some(age));
     samples.put(&m::CANARY_SECONDS, Some(canary.seconds));
     for step in &canary.steps {
-        samples.with(
+        samples.put_labeled(
             &m::CANARY_STEP,
             &[("step", step.name.as_str())],
             Some(step.seconds),

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use planner::alarms::{AlarmName, Entry};
+use planner::alarms::{AlarmDefinition, AlarmName};
 
 use super::cloudwatch::{SHARED_ALARM, is_shared};
 use super::list::{ALL, Scope};
@@ -102,7 +102,7 @@ pub fn runbook(page: &str) -> Option<String> {
     rules::all()
         .iter()
         .try_fold(page.to_owned(), |page, alarm| {
-            let Entry {
+            let AlarmDefinition {
                 name,
                 severity,
                 condition,

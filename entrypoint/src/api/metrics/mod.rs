@@ -3,16 +3,16 @@
 pub(crate) mod cloudwatch;
 mod cluster;
 pub mod docs;
-mod figures;
 pub mod list;
 mod qdrant;
 pub mod rules;
+mod samples;
 mod task;
 
 use jiff::Timestamp;
 
-pub(crate) use self::figures::Samples;
 pub(crate) use self::qdrant::{QdrantMetrics, QdrantValues};
+pub(crate) use self::samples::Samples;
 use crate::runtime::status::Status;
 
 /// The content type of [`Samples::text`].

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use planner::alarms::{AlarmName, Entry, Severity};
+use planner::alarms::{AlarmDefinition, AlarmName, Severity};
 use serde::Serialize;
 
 use super::cloudwatch::ALARM_PREFIX;
@@ -11,10 +11,10 @@ use super::list::READY;
 
 /// An alarm with its rules for external monitoring systems.
 #[derive(Debug, Serialize)]
-pub struct Watched {
+pub struct AlarmRules {
     /// The alarm's name, severity and documentation.
     #[serde(flatten)]
-    pub entry: Entry,
+    pub entry: AlarmDefinition,
     /// The Prometheus rule.
     pub prometheus: Prometheus,
     /// The CloudWatch alarm, which requires `ENTRYPOINT_CLOUDWATCH`.
@@ -30,7 +30,7 @@ pub struct Prometheus {
     pub expr: String,
     /// How long the expression must be true before the alert fires.
     #[serde(rename = "for")]
-    pub lasts: &'static str,
+    pub pending_period: &'static str,
 }
 
 /// The properties of an `AWS::CloudWatch::Alarm`. Its metric has no dimensions.
@@ -56,7 +56,7 @@ pub struct CloudWatch {
 }
 
 /// The alarm that fires when no task reports metrics, which only an external monitor can detect.
-const NO_METRICS: Entry = Entry {
+const NO_METRICS: AlarmDefinition = AlarmDefinition {
     name: "no_task_answers",
     severity: Severity::Critical,
     condition: "No task has reported metrics for two minutes.",
@@ -65,7 +65,7 @@ const NO_METRICS: Entry = Entry {
 };
 
 /// The alarm that fires when tasks report metrics but none is ready.
-const UNREADY: Entry = Entry {
+const UNREADY: AlarmDefinition = AlarmDefinition {
     name: "no_task_ready",
     severity: Severity::Critical,
     condition: "No task has been ready for two minutes.",
@@ -74,17 +74,17 @@ const UNREADY: Entry = Entry {
 };
 
 /// Every alarm, in the order of the documentation.
-pub fn all() -> Vec<Watched> {
+pub fn all() -> Vec<AlarmRules> {
     let raised = AlarmName::ALL.iter().map(|alarm| {
         let entry = alarm.entry();
-        Watched {
+        AlarmRules {
             prometheus: Prometheus {
                 alert: title(entry.name),
                 expr: format!(
                     "max by (name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
                     entry.name
                 ),
-                lasts: if alarm.is_routine() { "2m" } else { "0m" },
+                pending_period: if alarm.is_routine() { "2m" } else { "0m" },
             },
             cloudwatch: CloudWatch::while_sent(
                 format!("{ALARM_PREFIX}{}", entry.name),
@@ -99,11 +99,11 @@ pub fn all() -> Vec<Watched> {
     ];
     let outside = outside
         .into_iter()
-        .map(|(entry, expr, treat_missing_data)| Watched {
+        .map(|(entry, expr, treat_missing_data)| AlarmRules {
             prometheus: Prometheus {
                 alert: title(entry.name),
                 expr,
-                lasts: "2m",
+                pending_period: "2m",
             },
             cloudwatch: CloudWatch {
                 metric_name: READY.name.to_owned(),
@@ -164,7 +164,7 @@ groups:
 "
     .to_owned();
     for alarm in all() {
-        let Watched {
+        let AlarmRules {
             entry, prometheus, ..
         } = alarm;
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
@@ -176,7 +176,7 @@ groups:
              description: {}\n          action: {}\n          runbook: docs/runbook.md#{}\n",
             prometheus.alert,
             quoted(&prometheus.expr),
-            prometheus.lasts,
+            prometheus.pending_period,
             entry.severity,
             entry.name,
             quoted(entry.condition),

@@ -2,12 +2,12 @@
 
 use planner::alarms::AlarmName;
 
-use super::figures::Samples;
 use super::list as m;
 use super::qdrant::QdrantValues;
+use super::samples::Samples;
 use crate::events;
 use crate::log::recent_events;
-use crate::platform::vitals::{Place, Vitals};
+use crate::platform::vitals::{DirectoryRole, Vitals};
 use crate::runtime::status::BackupBytes;
 use crate::runtime::status::Status;
 
@@ -15,8 +15,12 @@ pub(super) fn general(samples: &mut Samples, status: &Status) {
     samples.put(&m::READY, Some(status.ready));
     samples.put(&m::ALARMS, Some(status.alarms.len()));
     for alarm in AlarmName::ALL {
-        if status.raised.iter().any(|raised| raised.name == *alarm) {
-            samples.with(&m::ALARM, &[("name", alarm.entry().name)], Some(1_u64));
+        if status
+            .active_alarms
+            .iter()
+            .any(|raised| raised.name == *alarm)
+        {
+            samples.put_labeled(&m::ALARM, &[("name", alarm.entry().name)], Some(1_u64));
         }
     }
     let qdrant = status.details.qdrant.as_deref();
@@ -25,11 +29,11 @@ pub(super) fn general(samples: &mut Samples, status: &Status) {
         ("qdrant", qdrant.unwrap_or_default()),
         ("zone", status.zone.as_deref().unwrap_or_default()),
     ];
-    samples.with(&m::INFO, &info, Some(1_u64));
+    samples.put_labeled(&m::INFO, &info, Some(1_u64));
     samples.put(&m::LOST_LOG_LINES, Some(status.lost_log_lines));
     let counts = recent_events::counts();
     for (event, count) in &counts {
-        samples.with(&m::EVENTS, &[("event", event.as_str())], Some(*count));
+        samples.put_labeled(&m::EVENTS, &[("event", event.as_str())], Some(*count));
     }
     let count = |event: &str| counts.get(event).copied().unwrap_or(0);
     samples.put(&m::JOINED, Some(count(events::JOINED)));
@@ -38,27 +42,27 @@ pub(super) fn general(samples: &mut Samples, status: &Status) {
         samples.put(&m::REMOVED, Some(count(events::PEER_REMOVED)));
     }
     let restarts = status
-        .child
+        .qdrant_process
         .get("restarts")
         .and_then(|count| count.as_u64());
     samples.put(&m::QDRANT_RESTARTS, restarts);
     samples.put(&m::POD_RESTARTS, restarts);
     for (condition, holds) in [("true", status.ready), ("false", !status.ready)] {
-        samples.with(&m::POD_READY, &[("condition", condition)], Some(holds));
+        samples.put_labeled(&m::POD_READY, &[("condition", condition)], Some(holds));
     }
-    samples.put(&m::STORE_WRITE, status.seen.store_write);
-    if let Some(dns) = &status.seen.dns {
+    samples.put(&m::STORE_WRITE, status.observations.store_write);
+    if let Some(dns) = &status.observations.dns {
         samples.put(&m::DNS_ADDRESSES, dns.known().copied());
         samples.put(&m::DNS_FAILS, Some(dns.known().is_none()));
     }
-    if let Some(BackupBytes { read, added }) = status.seen.backup_bytes {
+    if let Some(BackupBytes { read, added }) = status.observations.backup_bytes {
         samples.put(&m::BACKUP_READ, Some(read));
         samples.put(&m::BACKUP_ADDED, Some(added));
     }
     samples.put(&m::CLUSTER_ENABLED, Some(true));
     if let Some(version) = qdrant {
         let labels = [("name", "qdrant"), ("version", version)];
-        samples.with(&m::APP_INFO, &labels, Some(1_u64));
+        samples.put_labeled(&m::APP_INFO, &labels, Some(1_u64));
     }
 }
 
@@ -67,7 +71,7 @@ pub(super) fn vitals(samples: &mut Samples, vitals: &Vitals) {
     if let Some(memory) = &vitals.memory {
         samples.put(&m::MEMORY_LIMIT, memory.limit);
         let labels = [("resource", "memory"), ("unit", "byte")];
-        samples.with(&m::LIMITS, &labels, memory.limit);
+        samples.put_labeled(&m::LIMITS, &labels, memory.limit);
         samples.put(&m::MEMORY_CACHE, memory.cache);
         samples.put(&m::MEMORY_MAPPED, memory.mapped);
         samples.put(&m::MEMORY_RSS, memory.anonymous);
@@ -77,16 +81,16 @@ pub(super) fn vitals(samples: &mut Samples, vitals: &Vitals) {
         samples.put(&m::CPU, Some(cpu.used));
         samples.put(&m::CPU_PERIODS, cpu.periods);
         samples.put(&m::CPU_THROTTLED, cpu.throttled);
-        samples.put(&m::CPU_HELD_BACK, cpu.held_back);
+        samples.put(&m::CPU_HELD_BACK, cpu.throttled_time);
     }
     for (place, disk) in &vitals.disks {
         let labels = [("place", place.name())];
-        samples.with(&m::DISK_SIZE, &labels, Some(disk.size));
-        samples.with(&m::DISK_FREE, &labels, Some(disk.free));
+        samples.put_labeled(&m::DISK_SIZE, &labels, Some(disk.size));
+        samples.put_labeled(&m::DISK_FREE, &labels, Some(disk.free));
     }
-    if let Some(disk) = vitals.disks.get(&Place::Storage) {
+    if let Some(disk) = vitals.disks.get(&DirectoryRole::Storage) {
         samples.put(&m::VOLUME_SIZE, Some(disk.size));
-        samples.put(&m::VOLUME_USED, Some(disk.level().used));
+        samples.put(&m::VOLUME_USED, Some(disk.usage().used));
         samples.put(&m::VOLUME_FREE, Some(disk.free));
         // Some file systems do not report inode counts.
         let counted = (disk.inodes > 0).then_some(disk);
@@ -113,12 +117,12 @@ pub(super) fn qdrant(samples: &mut Samples, status: &Status, values: Option<Qdra
         samples.put(&m::VECTORS, values.vectors);
         samples.put(&m::RECOVERY_MODE, values.recovery_mode);
     }
-    let Some(raft) = &status.seen.raft else {
+    let Some(raft) = &status.observations.raft else {
         return;
     };
     samples.put(&m::CLUSTER_PEERS, Some(status.peers.len()));
     samples.put(&m::CLUSTER_PENDING, Some(raft.pending));
     samples.put(&m::CLUSTER_TERM, Some(raft.term));
-    samples.put(&m::CLUSTER_COMMIT, Some(raft.commit));
+    samples.put(&m::CLUSTER_COMMIT, Some(raft.commit_index));
     samples.put(&m::CLUSTER_VOTER, status.is_voter);
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use planner::alarms::{AlarmName, Raised};
+use planner::alarms::{ActiveAlarm, AlarmName};
 use planner::backup::verify::plan::VerificationAges;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
@@ -22,9 +22,9 @@ use planner::time::Utc;
 
 use super::*;
 use crate::api::control_port::tests::shared_status;
-use crate::platform::vitals::{Disk, Memory, Place};
+use crate::platform::vitals::{DirectoryRole, Disk, Memory};
 use crate::runtime::cluster::PlannedCluster;
-use crate::runtime::cluster::count_copies;
+use crate::runtime::cluster::count_replicas;
 use crate::runtime::status::Backup;
 use crate::runtime::status::{BackupSummary, Raft, Status};
 
@@ -43,9 +43,9 @@ fn backup(missing: usize, origin: BackupOrigin) -> Backup {
         seconds: Some(40),
         origin: Some(origin),
         verified: None,
-        bad: false,
+        is_corrupt: false,
         pinned: false,
-        going: false,
+        is_being_deleted: false,
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn controller(shards: u32) -> Status {
         replicas: replicas.into(),
     };
     let collection = Collection {
-        factor: 3,
+        replication_factor: 3,
         busy_with: None,
         shards: (0..shards).map(|id| (ShardId(id), shard.clone())).collect(),
         transfers: Vec::new(),
@@ -79,22 +79,22 @@ pub(crate) fn controller(shards: u32) -> Status {
     let name = CollectionName("a \"name\"".to_owned());
     let view = ClusterView {
         local_peer: PeerId(1),
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
-        wanted_tasks: Some(3),
+        desired_tasks: Some(3),
         peers: [1, 2, 3].map(|id| (PeerId(id), peer.clone())).into(),
         age: Duration::ZERO,
         collections: Observed::Known([(name, Observed::Known(collection))].into()),
-        losses: Default::default(),
+        lost_shards: Default::default(),
         service: ServiceView::default(),
     };
     let mut status = shared_status().status;
     status.peer_id = Some(PeerId(1));
     let mut others = view.peers.clone();
     others.remove(&view.local_peer);
-    status.seen.peers = Some(Arc::new(others));
+    status.observations.peers = Some(Arc::new(others));
     status.controller.record_view(Some(Arc::new(PlannedCluster {
-        replicas: count_copies::count(&view),
+        replicas: count_replicas::count(&view),
         report: ClusterReport {
             collections_read: true,
             shards: shards as usize,
@@ -110,9 +110,9 @@ pub(crate) fn controller(shards: u32) -> Status {
 fn full() -> Status {
     let mut status = controller(10);
     status.details.qdrant = Some("1.19.0".to_owned());
-    status.raised = vec![
-        Raised::new(AlarmName::DiskHigh, "a"),
-        Raised::new(AlarmName::DiskHigh, "b"),
+    status.active_alarms = vec![
+        ActiveAlarm::new(AlarmName::DiskHigh, "a"),
+        ActiveAlarm::new(AlarmName::DiskHigh, "b"),
     ];
     status.alarms = vec!["a".to_owned(), "b".to_owned()];
     status.vitals.memory = Some(Memory {
@@ -127,21 +127,21 @@ fn full() -> Status {
         inodes: 0,
         inodes_free: 0,
     };
-    status.vitals.disks = BTreeMap::from([(Place::Storage, disk)]);
-    status.seen.raft = Some(Raft {
+    status.vitals.disks = BTreeMap::from([(DirectoryRole::Storage, disk)]);
+    status.observations.raft = Some(Raft {
         term: 3,
-        commit: 99,
+        commit_index: 99,
         committed: Instant::now(),
         pending: 0,
         leader: Some(PeerId(1)),
-        failing: 0,
+        failing_peers: 0,
     });
-    status.backups.kept = Some(BackupSummary {
+    status.backups.summary = Some(BackupSummary {
         newest: Some(BackupId::at(at(1_800_000_000))),
         missed: 3,
         all: vec![
-            backup(5, BackupOrigin::Clock),
-            backup(7, BackupOrigin::Hand),
+            backup(5, BackupOrigin::Scheduled),
+            backup(7, BackupOrigin::Manual),
         ],
     });
     let mut verifications = VerificationAges::default();
@@ -149,13 +149,14 @@ fn full() -> Status {
         .newest
         .insert(VerificationLevel::L0, BackupId::at(at(1_800_000_000)));
     verifications
-        .last
+        .last_passed
         .insert(VerificationLevel::L2, at(1_799_999_000));
     status.verification.ages = Some(verifications);
     status.restore.activity = "b is filled".to_owned();
     status.restore.progress = Some((1, 3));
-    status.seen.dns = Some(Observed::Known(6));
-    status.seen.backup_bytes = Some(crate::runtime::status::BackupBytes { read: 9, added: 2 });
+    status.observations.dns = Some(Observed::Known(6));
+    status.observations.backup_bytes =
+        Some(crate::runtime::status::BackupBytes { read: 9, added: 2 });
     status
 }
 
@@ -328,12 +329,12 @@ async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
     let collects = cloudwatch::raised_within(&mut receiver, Duration::from_millis(200));
     let raises = async {
         sender.send_modify(|shared_status| {
-            shared_status.status.raised = vec![Raised::new(alarm, "for a moment")]
+            shared_status.status.active_alarms = vec![ActiveAlarm::new(alarm, "for a moment")]
         });
         // Yield twice, so that the collector runs regardless of the order in which `join!` polls.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
-        sender.send_modify(|shared_status| shared_status.status.raised.clear());
+        sender.send_modify(|shared_status| shared_status.status.active_alarms.clear());
     };
     let (all, ()) = tokio::join!(collects, raises);
     assert_eq!(all, [alarm].into());

@@ -29,19 +29,19 @@ pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
     };
     json!({
         "at": seen.at,
-        "wanted_tasks": view.wanted_tasks,
-        "scale_out_limit": scale_out::limit(view),
+        "wanted_tasks": view.desired_tasks,
+        "scale_out_limit": scale_out::why_more_tasks_cannot_help(view),
         "paused": view.paused.as_ref().map(|pause| {
             json!({ "owner": pause.owner, "reason": pause.reason })
         }),
-        "copies": { "wanted": seen.replicas.wanted, "active": seen.replicas.active },
+        "copies": { "wanted": seen.replicas.desired, "active": seen.replicas.active },
         "shards": {
             "all": report.shards,
-            "incomplete": seen.replicas.short,
-            "one_copy": report.single,
-            "zone_short": report.crowded,
-            "unavailable": report.unavailable.len(),
-            "lost": report.broken.len(),
+            "incomplete": seen.replicas.under_replicated,
+            "one_copy": report.single_replica_shards,
+            "zone_short": report.zone_imbalanced_shards,
+            "unavailable": report.unavailable_shards.len(),
+            "lost": report.lost_shards.len(),
         },
         "collections": collections,
     })
@@ -50,13 +50,13 @@ pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
 fn collection(seen: &PlannedCluster, name: &str, collection: &Collection, nodes: &Index) -> Value {
     let place = |peer: &PeerId| nodes.get(peer);
     let lost = |id| {
-        let mut losses = seen.view.losses.iter();
+        let mut losses = seen.view.lost_shards.iter();
         losses.any(|loss| loss.collection.0 == name && loss.shard == id)
     };
     let shards = collection.shards.iter();
     json!({
         "name": name,
-        "factor": collection.factor,
+        "factor": collection.replication_factor,
         "resharding": collection.busy_with == Some(Resharding),
         "restoring": matches!(collection.busy_with, Some(Restore | SnapshotRecovery)),
         "shards": shards.map(|(id, shard)| json!({
@@ -69,8 +69,8 @@ fn collection(seen: &PlannedCluster, name: &str, collection: &Collection, nodes:
             "shard": transfer.shard,
             "from": place(&transfer.from),
             "to": place(&transfer.to),
-            "moves": !transfer.sync,
-            "stalled_seconds": transfer.stalled.as_secs(),
+            "moves": !transfer.keeps_source,
+            "stalled_seconds": transfer.stalled_for.as_secs(),
         })).collect::<Vec<_>>(),
     })
 }

@@ -23,7 +23,7 @@ pub(crate) struct TaskDisk {
 
 pub(super) fn all(status: &Status) -> Vec<TaskDisk> {
     let own = status.report();
-    let reports = status.seen.tasks.values().chain([&own]);
+    let reports = status.observations.tasks.values().chain([&own]);
     let mut disks: Vec<_> = reports.map(|report| of(report, status)).collect();
     disks.sort_by(|one, other| one.task.cmp(&other.task));
     disks
@@ -31,16 +31,19 @@ pub(super) fn all(status: &Status) -> Vec<TaskDisk> {
 
 fn of(report: &NodeReport, status: &Status) -> TaskDisk {
     let rescue = report.details.rescue.clone();
-    let waits_for_claim = report.details.recovery.rests_for.is_some();
+    let waits_for_claim = report.details.recovery.stopped_for_claim.is_some();
     let qdrant = match (rescue.failing, &rescue.cause) {
         _ if waits_for_claim => "is stopped for a quorum recovery".to_owned(),
         (true, Some(cause)) => format!("keeps failing while {cause}"),
         (true, None) => "keeps failing; its log shows why".to_owned(),
         (false, Some(cause)) => format!("has failed while {cause}"),
-        (false, None) if report.serves => "is running".to_owned(),
+        (false, None) if report.is_serving => "is running".to_owned(),
         (false, None) => "is not serving".to_owned(),
     };
-    let generations = report.generation.as_ref().zip(status.seen.formed.as_ref());
+    let generations = report
+        .generation
+        .as_ref()
+        .zip(status.observations.formed.as_ref());
     TaskDisk {
         task: report.task.clone(),
         cluster: report.store_id.clone(),

@@ -50,25 +50,25 @@ pub(crate) fn of(status: &Status) -> Value {
         "plan": seen.map(|_| &status.controller.plan),
         "divergence": status.comparison.divergence,
         "repair": {
-            "running_seconds": status.controller.repair.since.map(|since| since.elapsed().as_secs()),
-            "last_seconds": status.controller.repair.last.map(|last| last.as_secs()),
+            "running_seconds": status.controller.under_replication.since.map(|since| since.elapsed().as_secs()),
+            "last_seconds": status.controller.under_replication.last.map(|last| last.as_secs()),
         },
         "backups": {
-            "kept": status.backups.kept,
+            "kept": status.backups.summary,
             "making": status.backups.running,
-            "says": status.backups.waits,
-            "verification": status.verification.waits,
+            "says": status.backups.wait_reason,
+            "verification": status.verification.wait_reason,
             "proofs": status.verification.ages,
         },
         "restore": status.restore.activity,
-        "canary": { "last": status.canary.last, "rests": status.canary.rests },
+        "canary": { "last": status.canary.last, "rests": status.canary.skip_reason },
         "events": events(),
     })
 }
 
 /// This task's active alarms with their recommended actions, critical ones first.
 fn alarms(status: &Status) -> Vec<Value> {
-    let mut all: Vec<_> = status.raised.iter().collect();
+    let mut all: Vec<_> = status.active_alarms.iter().collect();
     all.sort_by_key(|alarm| (alarm.name.entry().severity == Severity::Warning, alarm.name));
     let shown = all.into_iter().map(|alarm| {
         let entry = alarm.name.entry();
@@ -84,7 +84,7 @@ fn alarms(status: &Status) -> Vec<Value> {
 }
 
 /// Looks up an alarm by the name that another task reports. A newer entrypoint may report names that are unknown here.
-fn entry_of(name: &str) -> Option<planner::alarms::Entry> {
+fn entry_of(name: &str) -> Option<planner::alarms::AlarmDefinition> {
     let mut all = AlarmName::ALL.iter().map(|alarm| alarm.entry());
     all.find(|entry| entry.name == name)
 }
@@ -97,7 +97,7 @@ fn events() -> Vec<recent_events::Line> {
 
 /// The address of the leader's control port, if another task is the leader.
 pub(crate) fn controller(status: &Status, port: u16) -> Option<SocketAddr> {
-    let leader = status.seen.raft.as_ref()?.leader?;
+    let leader = status.observations.raft.as_ref()?.leader?;
     if status.peer_id == Some(leader) {
         return None;
     }

@@ -23,19 +23,23 @@ pub(crate) struct Node {
     /// `alive`, `hung`, `unsure`, `dead`, or `outside` for a task that has not joined the cluster.
     pub state: &'static str,
     /// A human-readable explanation of the state.
-    pub says: String,
+    #[serde(rename = "says")]
+    pub state_text: String,
     /// Whether the task is ready for traffic.
     pub ready: bool,
     /// Whether the task's Qdrant is the Raft leader.
-    pub leads: bool,
+    #[serde(rename = "leads")]
+    pub is_leader: bool,
     /// Whether the task is being stopped or drained.
-    pub leaving: bool,
+    #[serde(rename = "leaving")]
+    pub draining: bool,
     /// The task definition revision.
     pub revision: Option<String>,
     /// The Qdrant version.
     pub qdrant: Option<String>,
     /// Disk and memory usage, and the names of the task's alarms.
-    pub room: NodeResources,
+    #[serde(rename = "room")]
+    pub resources: NodeResources,
     /// Whether the task has a critical alarm.
     pub critical: bool,
 }
@@ -49,24 +53,32 @@ fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok,
 
 /// Lists all known tasks, the local task first.
 pub(crate) fn all(status: &Status) -> Vec<Node> {
-    let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
+    let leader = status
+        .observations
+        .raft
+        .as_ref()
+        .and_then(|raft| raft.leader);
     let ourselves = Node {
         task: Some(status.task.clone()),
         peer: status.peer_id,
         uri: Some(status.uri.clone()),
         zone: status.zone.clone(),
-        state: match status.seen.raft {
+        state: match status.observations.raft {
             Some(_) => "alive",
             None if status.peer_id.is_some() => "hung",
             None => "outside",
         },
-        says: format!("{}: {}", status.phase, status.reason),
+        state_text: format!("{}: {}", status.phase, status.reason),
         ready: status.ready,
-        leads: status.peer_id.is_some() && status.peer_id == leader,
-        leaving: status.details.ending,
+        is_leader: status.peer_id.is_some() && status.peer_id == leader,
+        draining: status.details.is_stopping,
         ..details(&status.details)
     };
-    let peers = status.seen.peers.iter().flat_map(|peers| peers.iter());
+    let peers = status
+        .observations
+        .peers
+        .iter()
+        .flat_map(|peers| peers.iter());
     let peers = peers.map(|(id, peer)| {
         // Only the controller knows which task is being drained.
         let view = status
@@ -74,7 +86,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
             .cluster
             .as_ref()
             .and_then(|seen| seen.view.peers.get(id));
-        listed(*id, peer, leader, view.is_some_and(|other| other.leaving))
+        listed(*id, peer, leader, view.is_some_and(|other| other.draining))
     });
     let outside = status
         .controller
@@ -86,7 +98,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
         peer: None,
         zone: other.zone.as_ref().map(|zone| zone.0.clone()),
         state: "outside",
-        says: format!("{:?}", other.state).to_lowercase(),
+        state_text: format!("{:?}", other.state).to_lowercase(),
         ..details(&other.details)
     });
     [ourselves]
@@ -108,10 +120,10 @@ fn listed(id: PeerId, peer: &Peer, leader: Option<PeerId>, leaving: bool) -> Nod
             Liveness::Unsure { .. } => "unsure",
             Liveness::Dead { .. } => "dead",
         },
-        says: peer.liveness.to_string(),
+        state_text: peer.liveness.to_string(),
         ready: peer.details.ready && peer.liveness == Liveness::Alive,
-        leads: leader == Some(id),
-        leaving: leaving || peer.details.ending,
+        is_leader: leader == Some(id),
+        draining: leaving || peer.details.is_stopping,
         ..details(&peer.details)
     }
 }
@@ -129,13 +141,13 @@ fn details(details: &NodeDetails) -> Node {
         uri: None,
         zone: None,
         state: "outside",
-        says: String::new(),
+        state_text: String::new(),
         ready: details.ready,
-        leads: false,
-        leaving: details.ending,
+        is_leader: false,
+        draining: details.is_stopping,
         revision: details.revision.clone(),
         qdrant: details.qdrant.clone(),
-        room: details.resources.clone(),
+        resources: details.resources.clone(),
         critical: critical
             .into_iter()
             .any(|entry| entry.severity == planner::alarms::Severity::Critical),

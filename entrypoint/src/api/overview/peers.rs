@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::platform::discovery::host_of;
 use crate::runtime::leader::{LeaderJob, Next};
-use crate::runtime::status::{SharedStatus, Status};
+use crate::runtime::status::{SharedState, Status};
 use crate::store::records::StoreRecords;
 use crate::store::{Key, StoreHandle, Write};
 
@@ -53,7 +53,7 @@ pub(crate) struct Ports {
 
 /// Lists the nodes that this task knows. Returns `None` if it is not a member or its Qdrant is not responding.
 pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
-    let seen = status.seen.peers.as_deref()?;
+    let seen = status.observations.peers.as_deref()?;
     let peer = |id: PeerId, address, zone, ready, task| Peer {
         zone,
         address,
@@ -73,7 +73,7 @@ pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     let others = seen.iter().filter_map(|(id, other)| {
         let zone = other.zone.as_ref().map(|zone| zone.0.clone());
         let ready =
-            other.liveness == Liveness::Alive && other.details.ready && !other.details.ending;
+            other.liveness == Liveness::Alive && other.details.ready && !other.details.is_stopping;
         Some(peer(
             *id,
             host_of(&other.uri)?,
@@ -100,7 +100,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct PeersFile {
     store: StoreHandle,
-    shared_status: watch::Receiver<SharedStatus>,
+    shared_state: watch::Receiver<SharedState>,
     ports: Ports,
     written: Option<Peers>,
 }
@@ -108,12 +108,12 @@ pub(crate) struct PeersFile {
 impl PeersFile {
     pub(crate) fn new(
         store: StoreHandle,
-        shared_status: watch::Receiver<SharedStatus>,
+        shared_state: watch::Receiver<SharedState>,
         ports: Ports,
     ) -> Self {
         Self {
             store,
-            shared_status,
+            shared_state,
             ports,
             written: None,
         }
@@ -123,7 +123,7 @@ impl PeersFile {
 impl LeaderJob for PeersFile {
     async fn step(&mut self) -> Next {
         let (peers, ours, task) = {
-            let status = &self.shared_status.borrow().status;
+            let status = &self.shared_state.borrow().status;
             let peers = of(status, self.ports).filter(|_| status.controller.cluster.is_some());
             (peers, status.store_id.clone(), status.task.clone())
         };

@@ -21,12 +21,15 @@ fn replicas_refer_to_their_nodes_and_show_abnormal_states() {
     );
     let collection = &overview["cluster"]["collections"][0];
     assert_eq!(collection["name"], "a \"name\"");
-    let copies = collection["shards"][1]["copies"].as_array().unwrap();
+    let replicas = collection["shards"][1]["copies"].as_array().unwrap();
     let peer =
         |copy: &Value| nodes[usize::try_from(copy[0].as_u64().unwrap()).unwrap()]["peer"].clone();
-    assert_eq!(copies.iter().map(peer).collect::<Vec<_>>(), ["1", "2", "3"]);
-    assert_eq!(copies[2][1], "Dead");
-    assert_eq!(copies[0].as_array().unwrap().len(), 1);
+    assert_eq!(
+        replicas.iter().map(peer).collect::<Vec<_>>(),
+        ["1", "2", "3"]
+    );
+    assert_eq!(replicas[2][1], "Dead");
+    assert_eq!(replicas[0].as_array().unwrap().len(), 1);
 }
 
 #[test]
@@ -34,7 +37,7 @@ fn the_overview_says_when_more_tasks_cannot_add_capacity() {
     let limit = |shards, tasks| {
         let mut status = controller(shards);
         let cluster = Arc::get_mut(status.controller.cluster.as_mut().unwrap()).unwrap();
-        cluster.view.wanted_tasks = Some(tasks);
+        cluster.view.desired_tasks = Some(tasks);
         let overview = of(&status);
         overview["cluster"]["scale_out_limit"]
             .as_str()
@@ -71,13 +74,13 @@ fn only_members_list_peer_addresses() {
     };
     assert_eq!(peers(&shared_status().status, ports), None);
     let mut status = controller(1);
-    let mut others = (**status.seen.peers.as_ref().unwrap()).clone();
+    let mut others = (**status.observations.peers.as_ref().unwrap()).clone();
     others.retain(|id, _| *id == PeerId(2));
     for peer in others.values_mut() {
         peer.uri = "http://10.0.0.2:6335".to_owned();
         peer.details.ready = true;
     }
-    status.seen.peers = Some(others.into());
+    status.observations.peers = Some(others.into());
     let all = peers(&status, ports).unwrap();
     let found: Vec<_> = all
         .peers
@@ -111,7 +114,7 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
     );
     let mut store_records = StoreRecords::new(store.clone(), task.clone());
     store_records
-        .identify("vectors", None, ours.clone())
+        .ensure_identity("vectors", None, ours.clone())
         .await
         .unwrap();
     let theirs = StoreId::from("theirs");

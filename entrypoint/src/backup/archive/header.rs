@@ -31,17 +31,17 @@ pub(super) struct Header {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sparse {
     /// The file size including holes.
-    pub(super) real: u64,
-    pub(super) map: Map,
+    pub(super) real_size: u64,
+    pub(super) map: SparseMap,
 }
 
 /// The part of a sparse map that is stored in one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Map {
+pub(super) struct SparseMap {
     /// The offset and length of each data region.
-    pub(super) pieces: Vec<(u64, u64)>,
+    pub(super) regions: Vec<(u64, u64)>,
     /// Whether another block of the map follows.
-    pub(super) more: bool,
+    pub(super) is_continued: bool,
 }
 
 impl Header {
@@ -66,7 +66,7 @@ impl Header {
                 return Err(Fault::Format);
             }
             Some(Sparse {
-                real: number(field(block, 483, 12), "real size")?,
+                real_size: number(field(block, 483, 12), "real size")?,
                 map: map(
                     field(block, 386, MAP_IN_HEADER * MAP_ENTRY),
                     field(block, 482, 1),
@@ -85,28 +85,31 @@ impl Header {
 }
 
 /// Parses an extension block of a sparse map.
-pub(super) fn map_block(block: &[u8; BLOCK]) -> Result<Map, Fault> {
+pub(super) fn map_block(block: &[u8; BLOCK]) -> Result<SparseMap, Fault> {
     const LENGTH: usize = MAP_IN_BLOCK * MAP_ENTRY;
     map(field(block, 0, LENGTH), field(block, LENGTH, 1))
 }
 
-fn map(entries: &[u8], more: &[u8]) -> Result<Map, Fault> {
-    let mut pieces = Vec::with_capacity(MAP_IN_BLOCK);
+fn map(entries: &[u8], more: &[u8]) -> Result<SparseMap, Fault> {
+    let mut regions = Vec::with_capacity(MAP_IN_BLOCK);
     let (chunks, _) = entries.as_chunks::<MAP_ENTRY>();
     // The first empty entry terminates the map.
     for entry in chunks.iter().take_while(|entry| entry.first() != Some(&0)) {
         let (offset, length) = entry.split_at(MAP_ENTRY / 2);
-        pieces.push((
+        regions.push((
             number(offset, "sparse offset")?,
             number(length, "sparse length")?,
         ));
     }
     match more {
-        [0] => Ok(Map {
-            pieces,
-            more: false,
+        [0] => Ok(SparseMap {
+            regions,
+            is_continued: false,
         }),
-        [1] => Ok(Map { pieces, more: true }),
+        [1] => Ok(SparseMap {
+            regions,
+            is_continued: true,
+        }),
         _ => Err(Fault::Number("sparse map extension flag")),
     }
 }

@@ -21,7 +21,7 @@ pub(crate) mod tests;
 use std::io::{self, Read};
 
 pub use refusal::{Fault, Refusal};
-pub(super) use split::{Piece, Splitter};
+pub(super) use split::{EntryPart, Splitter};
 
 /// The size of the read buffer in [`verify`].
 const CHUNK: usize = 256 * 1024;

@@ -43,7 +43,7 @@ pub enum Fault {
     Extended(&'static str),
     /// An entry name is invalid, or could escape the target directory.
     #[error("the name {path:?} {why}")]
-    Name {
+    InvalidName {
         /// The entry name, truncated for logging.
         path: String,
         /// Why the name is invalid.
@@ -105,6 +105,6 @@ pub enum Fault {
 }
 
 /// Truncates a name so that it fits in a log line.
-pub(super) fn shown(path: &str) -> String {
+pub(super) fn truncate_name(path: &str) -> String {
     path.chars().take(120).collect()
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use uuid::Uuid;
 
-use super::refusal::shown;
+use super::refusal::truncate_name;
 use super::tar::{Entry, Reader, Sink};
 use super::{Fault, Summary};
 
@@ -114,7 +114,7 @@ impl Shard {
     fn reach(&mut self, step: Step, entry: &Entry) -> Result<(), Fault> {
         let bad = |why| {
             Err(Fault::Misplaced {
-                path: shown(&entry.path),
+                path: truncate_name(&entry.path),
                 why,
             })
         };
@@ -143,7 +143,7 @@ impl Shard {
     /// Switches to segment `id`. The entries of a segment must be contiguous.
     fn enter_segment(&mut self, id: &str, entry: &Entry) -> Result<&mut Segment, Fault> {
         let bad = |why| Fault::Misplaced {
-            path: shown(&entry.path),
+            path: truncate_name(&entry.path),
             why,
         };
         let id = Uuid::try_parse(id).map_err(|_| bad("has an invalid segment id"))?;
@@ -166,7 +166,7 @@ impl Shard {
     fn in_segments(&mut self, below: &[&str], entry: &Entry) -> Result<(), Fault> {
         let bad = |why| {
             Err(Fault::Misplaced {
-                path: shown(&entry.path),
+                path: truncate_name(&entry.path),
                 why,
             })
         };
@@ -259,7 +259,9 @@ impl Sink for Shard {
         match std::mem::take(&mut self.current) {
             EntryHandling::Skip => Ok(()),
             EntryHandling::Json { path, step, bytes } => {
-                let bad = |_| Fault::Json { path: shown(&path) };
+                let bad = |_| Fault::Json {
+                    path: truncate_name(&path),
+                };
                 if step == Some(Step::ReplicaState) {
                     let state: ReplicaState = serde_json::from_slice(&bytes).map_err(bad)?;
                     self.local = state.is_local;
@@ -271,10 +273,10 @@ impl Sink for Shard {
             }
             EntryHandling::Nested { path, tar, files } => {
                 // Qdrant writes nested archives without end blocks (segment/snapshot.rs, `take_snapshot`).
-                if !tar.between() {
+                if !tar.is_between_entries() {
                     return Err(Fault::Truncated);
                 }
-                complete(&shown(&path), files.state, files.version)
+                complete(&truncate_name(&path), files.state, files.version)
             }
         }
     }
@@ -320,7 +322,9 @@ fn json(entry: &Entry, step: Option<Step>) -> Result<EntryHandling, Fault> {
         return Ok(EntryHandling::Json { path, step, bytes });
     }
     match step {
-        Some(Step::ReplicaState) => Err(Fault::Json { path: shown(&path) }),
+        Some(Step::ReplicaState) => Err(Fault::Json {
+            path: truncate_name(&path),
+        }),
         _ => Ok(EntryHandling::Skip),
     }
 }

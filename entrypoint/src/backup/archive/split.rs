@@ -4,7 +4,7 @@ use super::tar::{Entry, Reader, Sink};
 use super::{Fault, Refusal};
 
 /// A contiguous part of the archive.
-pub(crate) enum Piece<'a> {
+pub(crate) enum EntryPart<'a> {
     /// All headers of an entry that has `size` bytes of data.
     Head {
         path: &'a str,
@@ -33,7 +33,7 @@ impl Splitter {
         &mut self,
         mut bytes: &[u8],
         refused: impl Fn(Refusal) -> E,
-        mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
+        mut take: impl FnMut(EntryPart<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         while !bytes.is_empty() {
             let mut begun: Option<Entry> = None;
@@ -42,11 +42,11 @@ impl Splitter {
             let taken = bytes.split_off(..length).unwrap_or_default();
             self.read += length as u64;
             match self.in_entry {
-                true => take(Piece::Body(taken))?,
+                true => take(EntryPart::Body(taken))?,
                 false => self.head.extend_from_slice(taken),
             }
             if let Some(Entry { path, size, .. }) = begun {
-                take(Piece::Head {
+                take(EntryPart::Head {
                     path: &path,
                     size,
                     bytes: &self.head,
@@ -54,8 +54,8 @@ impl Splitter {
                 self.head.clear();
                 self.in_entry = true;
             }
-            if self.in_entry && self.reader.between() {
-                take(Piece::End)?;
+            if self.in_entry && self.reader.is_between_entries() {
+                take(EntryPart::End)?;
                 self.in_entry = false;
             }
         }
@@ -63,7 +63,7 @@ impl Splitter {
     }
 
     /// The bytes after the last entry, which are the archive's end blocks.
-    pub(crate) fn rest(&self) -> &[u8] {
+    pub(crate) fn end_blocks(&self) -> &[u8] {
         &self.head
     }
 

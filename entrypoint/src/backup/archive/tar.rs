@@ -1,8 +1,8 @@
 //! A strict streaming tar parser: anything that Qdrant does not write is an error and is never skipped. See
 //! [`super::header`] for the format's specification.
 
-use super::header::{self, BLOCK, Header, Map};
-use super::refusal::shown;
+use super::header::{self, BLOCK, Header, SparseMap};
+use super::refusal::truncate_name;
 use super::{Fault, Refusal};
 
 /// The maximum size of a GNU long name or a pax header.
@@ -44,7 +44,7 @@ enum State {
     /// In the zeros after an entry or extended header.
     Padding { left: u64 },
     /// After the first end block.
-    Ending,
+    Stopping,
     /// After the second end block.
     Ended,
 }
@@ -110,13 +110,13 @@ impl Reader {
     pub(super) fn finish(&self) -> Result<u64, Refusal> {
         match self.state {
             State::Ended => Ok(self.read),
-            State::Ending => Err(Refusal::new(self.read, Fault::HalfEnd)),
+            State::Stopping => Err(Refusal::new(self.read, Fault::HalfEnd)),
             _ => Err(Refusal::new(self.read, Fault::Truncated)),
         }
     }
 
     /// Whether the parser is between two entries or at the end of the archive.
-    pub(super) fn between(&self) -> bool {
+    pub(super) fn is_between_entries(&self) -> bool {
         match self.state {
             State::Header => self.filled == 0 && self.name.is_none() && self.long.is_none(),
             State::Ended => true,
@@ -129,15 +129,15 @@ impl Reader {
         let up_to = |left: u64| usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
         match &mut self.state {
             State::Ended => Err(Fault::Trailing),
-            State::Header | State::Map(_) | State::Ending => {
+            State::Header | State::Map(_) | State::Stopping => {
                 let taken = (BLOCK - self.filled).min(bytes.len());
-                let room = self.block.get_mut(self.filled..self.filled + taken);
-                if let (Some(room), Some(bytes)) = (room, bytes.get(..taken)) {
-                    room.copy_from_slice(bytes);
+                let capacity = self.block.get_mut(self.filled..self.filled + taken);
+                if let (Some(capacity), Some(bytes)) = (capacity, bytes.get(..taken)) {
+                    capacity.copy_from_slice(bytes);
                 }
                 self.filled += taken;
                 if self.filled == BLOCK {
-                    self.whole_block(sink)?;
+                    self.complete_block(sink)?;
                     self.filled = 0;
                 }
                 Ok(taken)
@@ -172,7 +172,7 @@ impl Reader {
                 // grew while it was being archived.
                 if bytes.iter().take(taken).any(|byte| *byte != 0) {
                     return Err(Fault::Padding {
-                        path: shown(&self.path),
+                        path: truncate_name(&self.path),
                     });
                 }
                 *left -= taken as u64;
@@ -195,11 +195,11 @@ impl Reader {
         };
     }
 
-    fn whole_block(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
+    fn complete_block(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
         let zeros = self.block.iter().all(|byte| *byte == 0);
         match std::mem::take(&mut self.state) {
-            State::Ending if zeros => self.state = State::Ended,
-            State::Ending => return Err(Fault::HalfEnd),
+            State::Stopping if zeros => self.state = State::Ended,
+            State::Stopping => return Err(Fault::HalfEnd),
             State::Map(pending) => {
                 let map = header::map_block(&self.block)?;
                 self.map(pending, &map, sink)?;
@@ -207,7 +207,7 @@ impl Reader {
             _ if zeros && (self.name.is_some() || self.long.is_some()) => {
                 return Err(Fault::Extended("is not followed by an entry"));
             }
-            _ if zeros => self.state = State::Ending,
+            _ if zeros => self.state = State::Stopping,
             _ => self.header(sink)?,
         }
         Ok(())
@@ -237,14 +237,14 @@ impl Reader {
         if !matches!(header.kind, b'0' | 0 | b'5' | b'S') {
             let kind = char::from(header.kind);
             return Err(Fault::Kind {
-                path: shown(&path),
+                path: truncate_name(&path),
                 kind,
             });
         }
         if directory && size != 0 {
             let why = "is a directory entry with a non-zero size";
             return Err(Fault::Misplaced {
-                path: shown(&path),
+                path: truncate_name(&path),
                 why,
             });
         }
@@ -258,7 +258,7 @@ impl Reader {
             Some(sparse) => {
                 let pending = Pending {
                     entry,
-                    real: sparse.real,
+                    real: sparse.real_size,
                     end: 0,
                     sum: 0,
                 };
@@ -269,14 +269,14 @@ impl Reader {
     }
 
     /// Processes one block of a sparse map, and begins the entry after the last block.
-    fn map(&mut self, pending: Pending, map: &Map, sink: &mut dyn Sink) -> Result<(), Fault> {
+    fn map(&mut self, pending: Pending, map: &SparseMap, sink: &mut dyn Sink) -> Result<(), Fault> {
         let mut pending = pending;
-        let path = shown(&pending.entry.path);
+        let path = truncate_name(&pending.entry.path);
         let bad = |why| Fault::Sparse {
             path: path.clone(),
             why,
         };
-        for (offset, length) in &map.pieces {
+        for (offset, length) in &map.regions {
             let end = offset.checked_add(*length).ok_or(bad("overflows"))?;
             if *offset < pending.end {
                 return Err(bad("has overlapping or unordered regions"));
@@ -285,8 +285,8 @@ impl Reader {
             // Cannot overflow: pieces do not overlap.
             pending.sum += length;
         }
-        if map.more {
-            if map.pieces.is_empty() {
+        if map.is_continued {
+            if map.regions.is_empty() {
                 return Err(bad("has an empty block that is not the last"));
             }
             self.state = State::Map(pending);
@@ -404,8 +404,8 @@ fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
             Some(_) => "has an empty or `.` component",
         }
     };
-    Err(Fault::Name {
-        path: shown(&path),
+    Err(Fault::InvalidName {
+        path: truncate_name(&path),
         why,
     })
 }

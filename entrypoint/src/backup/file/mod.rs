@@ -16,7 +16,7 @@ pub(crate) use self::reader::FileReader;
 pub(super) use self::reader::Opener;
 pub(crate) use self::target::StoredShard;
 pub(super) use self::target::Target;
-use self::work::{Message, Work};
+use self::work::{Message, WriteJob};
 use super::FileError;
 use crate::platform::priority;
 use crate::store::Key;
@@ -51,7 +51,7 @@ impl FileWriter {
         let job = pool.start(&call, move |progress| {
             // Hashing and copying gigabytes must not slow down the local Qdrant's responses.
             priority::lower(niceness);
-            Work {
+            WriteJob {
                 target: &target,
                 key: &key,
                 progress,
@@ -71,7 +71,7 @@ impl FileWriter {
 
     /// The segment files that Qdrant may omit from a partial snapshot, or `None` if a full snapshot is required.
     #[must_use]
-    pub fn known(&self) -> Option<&KnownFiles> {
+    pub fn unchanged_files(&self) -> Option<&KnownFiles> {
         self.known.as_ref()
     }
 
@@ -91,14 +91,14 @@ impl FileWriter {
     /// An error aborts the write. So does canceling this future, because a piece may then be missing.
     ///
     /// # Errors
-    /// [`FileError::Refused`] as soon as the archive is known to be invalid, [`FileError::Hangs`], or a store error.
-    /// After any of them, every call returns [`FileError::Over`].
+    /// [`FileError::Refused`] as soon as the archive is known to be invalid, [`FileError::TimedOut`], or a store error.
+    /// After any of them, every call returns [`FileError::Aborted`].
     pub async fn push(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
         // Take the sender, so that dropping this future aborts the write.
         let pieces = self.take()?;
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
-            self.send(&pieces, Message::Piece(piece)).await?;
+            self.send(&pieces, Message::Data(piece)).await?;
         }
         self.pieces = Some(pieces);
         Ok(())
@@ -109,7 +109,7 @@ impl FileWriter {
     ///
     /// # Errors
     /// As [`FileWriter::push`], plus [`FileError::Differs`], after which the file is visible. It may also be visible
-    /// after an indeterminate error, or become visible later after [`FileError::Hangs`].
+    /// after an indeterminate error, or become visible later after [`FileError::TimedOut`].
     pub async fn finish(mut self) -> Result<StoredShard, FileError> {
         let pieces = self.take()?;
         self.send(&pieces, Message::Finish).await?;
@@ -147,6 +147,6 @@ impl FileWriter {
 
     fn over(&self) -> FileError {
         let path = self.job.progress.path().to_owned();
-        FileError::Over { path }
+        FileError::Aborted { path }
     }
 }

@@ -74,9 +74,9 @@ impl FileReader {
     /// confirms the end of the file, so a consumer that counts bytes never accepts a longer file. Cancel-safe.
     ///
     /// # Errors
-    /// [`FileError::Hangs`] or a store error, such as [`StoreError::Incomplete`] if the file has changed. The reader
+    /// [`FileError::TimedOut`] or a store error, such as [`StoreError::Incomplete`] if the file has changed. The reader
     /// is unusable afterwards.
-    pub async fn piece(&mut self) -> Result<Option<Bytes>, FileError> {
+    pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, FileError> {
         let next = self.pieces.recv();
         match self.progress.watch(next).await? {
             Some(piece) => {
@@ -108,7 +108,7 @@ impl Order {
                 return;
             }
         };
-        progress.rest();
+        progress.suspend_timeout();
         if self.size_sender.send(Ok(Some(reader.size()))).is_err() {
             return;
         }
@@ -118,8 +118,8 @@ impl Order {
             reader,
             progress,
         };
-        while let Some(piece) = source.piece().transpose() {
-            progress.rest();
+        while let Some(piece) = source.next_bytes().transpose() {
+            progress.suspend_timeout();
             let failed = piece.is_err();
             if self.piece_sender.blocking_send(piece).is_err() || failed {
                 break;
@@ -140,15 +140,18 @@ struct Source<'a> {
 
 impl Source<'_> {
     /// Reads the next piece of the file, or returns `None` at the end of the file.
-    fn piece(&mut self) -> Result<Option<Bytes>, StoreError> {
+    fn next_bytes(&mut self) -> Result<Option<Bytes>, StoreError> {
         let length = usize::try_from(self.left).map_or(PIECE, |left| left.min(PIECE));
         if length == 0 {
             return Ok(None);
         }
         let mut bytes = vec![0; length];
         let mut filled = 0;
-        while let Some(room) = bytes.get_mut(filled..).filter(|room| !room.is_empty()) {
-            match self.read(room)? {
+        while let Some(capacity) = bytes
+            .get_mut(filled..)
+            .filter(|capacity| !capacity.is_empty())
+        {
+            match self.read(capacity)? {
                 0 => return Err(self.incomplete(filled as u64)),
                 read => filled += read,
             }
@@ -161,9 +164,9 @@ impl Source<'_> {
         Ok(Some(bytes.into()))
     }
 
-    fn read(&mut self, room: &mut [u8]) -> Result<usize, StoreError> {
+    fn read(&mut self, capacity: &mut [u8]) -> Result<usize, StoreError> {
         self.progress.enter(Op::Read);
-        self.reader.read(room)
+        self.reader.read(capacity)
     }
 
     /// The error for a size mismatch that the store did not report itself.

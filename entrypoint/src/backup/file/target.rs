@@ -6,7 +6,7 @@ use planner::records::backup::ids::Sha256;
 use qdrant_api::KnownFiles;
 
 use crate::backup::increment::{Increment, LocalShard};
-use crate::backup::repository::{BackupRepository, translated};
+use crate::backup::repository::{BackupRepository, to_store_error};
 use crate::store::{BlobWriter, Key, Store, StoreError};
 
 pub(in crate::backup) enum Target {
@@ -31,38 +31,38 @@ pub struct StoredShard {
 }
 
 /// A shard being written.
-pub(super) enum Writing {
+pub(super) enum OpenWrite {
     File(Box<dyn BlobWriter>),
     Repository(Arc<BackupRepository>, Box<Increment>),
 }
 
 impl Target {
-    pub(super) fn begin(&self, key: &Key) -> Result<Writing, StoreError> {
+    pub(super) fn begin(&self, key: &Key) -> Result<OpenWrite, StoreError> {
         match self {
             Self::File(store) => {
                 store.reserve()?;
-                store.begin(key).map(Writing::File)
+                store.begin(key).map(OpenWrite::File)
             }
             Self::Repository(restic, local) => {
                 let shard = Box::new(restic.begin(local)?);
-                Ok(Writing::Repository(Arc::clone(restic), shard))
+                Ok(OpenWrite::Repository(Arc::clone(restic), shard))
             }
         }
     }
 }
 
-impl Writing {
-    pub(super) fn known(&self) -> Option<KnownFiles> {
+impl OpenWrite {
+    pub(super) fn unchanged_files(&self) -> Option<KnownFiles> {
         match self {
             Self::File(_) => None,
-            Self::Repository(_, shard) => Some(shard.known()),
+            Self::Repository(_, shard) => Some(shard.unchanged_files()),
         }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         match self {
             Self::File(writer) => writer.write(bytes),
-            Self::Repository(_, shard) => shard.write(bytes).map_err(translated),
+            Self::Repository(_, shard) => shard.write(bytes).map_err(to_store_error),
         }
     }
 

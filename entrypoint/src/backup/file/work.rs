@@ -5,35 +5,35 @@ use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 
-use super::target::{StoredShard, Target, Writing};
+use super::target::{OpenWrite, StoredShard, Target};
 use crate::backup::FileError;
 use crate::backup::archive::{Refusal, Verifier};
 use crate::store::blocking::Progress;
-use crate::store::{Key, Op, Store, StoreError, Stored, read_through};
+use crate::store::{Key, Op, Store, StoreError, StoredBlob, read_through};
 
 /// Input for the writer thread. Closing the channel without `Finish` aborts the write.
 #[derive(Debug)]
 pub(super) enum Message {
-    Piece(Bytes),
+    Data(Bytes),
     Finish,
 }
 
-pub(super) struct Work<'a> {
+pub(super) struct WriteJob<'a> {
     pub(super) target: &'a Target,
     pub(super) key: &'a Key,
     pub(super) progress: &'a Progress,
 }
 
-impl Work<'_> {
+impl WriteJob<'_> {
     pub(super) fn run(
         &self,
         mut inbox: mpsc::Receiver<Message>,
         begun: oneshot::Sender<Option<KnownFiles>>,
     ) -> Result<StoredShard, FileError> {
         let mut writer = self.target.begin(self.key)?;
-        self.progress.rest();
+        self.progress.suspend_timeout();
         // If the caller is gone, the inbox is closed too, which aborts the write below.
-        let _ = begun.send(writer.known());
+        let _ = begun.send(writer.unchanged_files());
         let taken = self.take_in(&mut inbox, &mut writer);
         if let Err(error) = taken {
             self.progress.enter(Op::Remove);
@@ -46,7 +46,7 @@ impl Work<'_> {
         let (Target::File(store), Some(sha256)) = (self.target, written.sha256) else {
             return Ok(written);
         };
-        let stored = Stored {
+        let stored = StoredBlob {
             size: written.size,
             sha256,
         };
@@ -65,16 +65,16 @@ impl Work<'_> {
     fn take_in(
         &self,
         inbox: &mut mpsc::Receiver<Message>,
-        writer: &mut Writing,
+        writer: &mut OpenWrite,
     ) -> Result<(), FileError> {
         let mut verifier = Verifier::new();
         loop {
             match inbox.blocking_recv() {
-                Some(Message::Piece(bytes)) => {
+                Some(Message::Data(bytes)) => {
                     verifier.push(&bytes).map_err(|why| self.refused(why))?;
                     self.progress.enter(Op::Write);
                     writer.write(&bytes)?;
-                    self.progress.rest();
+                    self.progress.suspend_timeout();
                 }
                 Some(Message::Finish) => {
                     verifier.finish().map_err(|why| self.refused(why))?;
@@ -90,7 +90,7 @@ impl Work<'_> {
         &self,
         store: &dyn Store,
         is_wanted: &dyn Fn() -> bool,
-    ) -> Result<Stored, FileError> {
+    ) -> Result<StoredBlob, FileError> {
         self.progress.enter(Op::Read);
         let reader = store.blob(self.key)?;
         let mut reader = reader.ok_or_else(|| StoreError::Vanished {
@@ -114,7 +114,7 @@ impl Work<'_> {
 
     /// The error for an aborted write. The caller is gone and never receives it.
     fn given_up(&self) -> FileError {
-        FileError::Over {
+        FileError::Aborted {
             path: self.key.to_string(),
         }
     }

@@ -1,7 +1,7 @@
 //! Describes the collections of one backup.
 
 use anyhow::{Result, bail};
-use planner::backup::folder::{RecordRead, known_backup};
+use planner::backup::folder::{RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::names::CollectionName;
 use planner::records::backup::CollectionEntry;
@@ -59,8 +59,8 @@ impl Inventory {
     /// Describes a finished backup of this cluster.
     pub(crate) async fn details(&self, ours: &StoreId, backup: BackupId) -> Result<BackupDetails> {
         let folder = ensure_ours(&self.store, ours, backup).await?;
-        let known = known_backup(&folder, ours, "");
-        let (Some(contents), RecordRead::Good(manifest)) = (known.contents(), folder.manifest)
+        let known = catalog_entry(&folder, ours, "");
+        let (Some(contents), RecordRead::Valid(manifest)) = (known.contents(), folder.manifest)
         else {
             let state = match known.tombstoned {
                 true => "being deleted",
@@ -69,23 +69,26 @@ impl Inventory {
             bail!(Rejected::Conflict(format!("backup {backup} is {state}")));
         };
         let pin = match self.store.pin(backup).await {
-            RecordRead::Good(pin) => Some(PinDetails {
+            RecordRead::Valid(pin) => Some(PinDetails {
                 by: pin.by,
                 why: pin.why,
                 at: pin.at,
             }),
             RecordRead::Absent => None,
             // An invalid pin protects the backup too, and must not keep an operator from restoring it.
-            RecordRead::Refused(why) => Some(PinDetails {
+            RecordRead::Invalid(why) => Some(PinDetails {
                 by: "unknown".to_owned(),
                 why: why.to_string(),
                 at: manifest.ended,
             }),
-            RecordRead::Unread(why) => bail!("cannot read the pin of backup {backup}: {why}"),
+            RecordRead::Unreadable(why) => bail!("cannot read the pin of backup {backup}: {why}"),
         };
         let collections = manifest.collections.into_iter().map(|entry| {
             let status = contents.collections.get(&entry.name);
-            collection(entry, status.is_some_and(|status| status.failed))
+            collection(
+                entry,
+                status.is_some_and(|status| status.failed_verification),
+            )
         });
         Ok(BackupDetails {
             backup,
@@ -100,7 +103,7 @@ impl Inventory {
 }
 
 fn collection(entry: CollectionEntry, corrupt: bool) -> CollectionDetails {
-    let points = entry.files.iter().map(|file| file.after.points);
+    let points = entry.files.iter().map(|file| file.points_after.points);
     let bytes = entry.files.iter().map(|file| file.bytes);
     CollectionDetails {
         name: entry.name,

@@ -1,7 +1,7 @@
 //! Short labels for a backup's state, verification and retention, as `backup list` and the status page show them.
 
-use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
-use planner::backup::prune::reasons::{DeleteReason, KeepReason, Tier};
+use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
+use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::RetentionDecision;
 use planner::records::backup::VerificationLevel;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    pub(super) fn of(backup: &KnownBackup, decision: Option<&RetentionDecision>) -> Self {
+    pub(super) fn of(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Self {
         Self {
             state: state(backup),
             verified: backup.contents().map_or("-", verification).to_owned(),
@@ -28,18 +28,18 @@ impl Labels {
     }
 }
 
-fn state(backup: &KnownBackup) -> String {
+fn state(backup: &CatalogedBackup) -> String {
     match &backup.state {
         _ if backup.tombstoned => "deleting".to_owned(),
-        BackupState::Made(contents) => {
+        BackupState::Finished(contents) => {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.complete).count();
             format!("{complete}/{} complete", all.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
-        BackupState::Bare => "empty".to_owned(),
+        BackupState::EmptyDirectory => "empty".to_owned(),
         BackupState::Foreign(_) => "invalid".to_owned(),
-        BackupState::Unread(_) => "unreadable".to_owned(),
+        BackupState::Unreadable(_) => "unreadable".to_owned(),
     }
 }
 
@@ -47,7 +47,7 @@ fn state(backup: &KnownBackup) -> String {
 /// applies only to the Qdrant version that ran it, and this command does not know the running version.
 fn verification(contents: &BackupContents) -> &'static str {
     let all = contents.collections.values();
-    if all.clone().any(|one| one.failed) {
+    if all.clone().any(|one| one.failed_verification) {
         return "FAILED";
     }
     if all.clone().any(|one| one.test_restore_failed) {
@@ -78,8 +78,8 @@ fn retention(decision: &RetentionDecision) -> String {
             let why = match why {
                 DeleteReason::Tombstoned => "marked for deletion",
                 DeleteReason::Unfinished { .. } => "never finished",
-                DeleteReason::Hollow => "no complete collection",
-                DeleteReason::Outlived => "expired",
+                DeleteReason::NoCompleteCollection => "no complete collection",
+                DeleteReason::Expired => "expired",
             };
             format!("{action}: {why}")
         }
@@ -90,20 +90,22 @@ fn keep_label(reason: &KeepReason) -> &'static str {
     match reason {
         KeepReason::Pinned => "pinned",
         KeepReason::Restoring => "being restored",
-        KeepReason::Bare => "nothing to delete",
-        KeepReason::Foreign(_) | KeepReason::Unread(_) => "see --json for the error",
-        KeepReason::ByHand => "manual",
+        KeepReason::EmptyDirectory => "nothing to delete",
+        KeepReason::Foreign(_) | KeepReason::Unreadable(_) => "see --json for the error",
+        KeepReason::Manual => "manual",
         KeepReason::Unfinished { .. } => "may still finish",
-        KeepReason::Tier(_, tier, _) | KeepReason::Suspect(_, tier, _) => match tier {
-            Tier::Slot => "recent",
-            Tier::Hour => "hourly",
-            Tier::Day => "daily",
-            Tier::Month => "monthly",
+        KeepReason::RetentionTier(_, tier, _) | KeepReason::Suspect(_, tier, _) => match tier {
+            RetentionTier::Interval => "recent",
+            RetentionTier::Hour => "hourly",
+            RetentionTier::Day => "daily",
+            RetentionTier::Month => "monthly",
         },
-        KeepReason::Failing(_) => "newer backups failed",
-        KeepReason::LastWhole(_) => "latest complete",
-        KeepReason::ProvenCollection(..) | KeepReason::Proven(_) => "latest verified",
-        KeepReason::Ends => "records deletions",
+        KeepReason::BackupsAreFailing(_) => "newer backups failed",
+        KeepReason::LastComplete(_) => "latest complete",
+        KeepReason::NewestVerifiedOfCollection(..) | KeepReason::NewestVerified(_) => {
+            "latest verified"
+        }
+        KeepReason::NewestFullBackup => "records deletions",
     }
 }
 
@@ -117,17 +119,22 @@ mod tests {
     #[test]
     fn a_backup_takes_one_line_however_many_collections_keep_it() {
         let manifest = sample::manifest();
-        let backup = KnownBackup {
+        let backup = CatalogedBackup {
             id: manifest.backup,
-            state: BackupState::Made(BackupContents::of(&manifest, &[], "")),
+            state: BackupState::Finished(BackupContents::of(&manifest, &[], "")),
             pinned: false,
             tombstoned: false,
             restoring: false,
         };
         let reasons = (0..100).flat_map(|number| {
             let name = CollectionName(format!("tenant-{number}"));
-            [Tier::Slot, Tier::Hour, Tier::Day, Tier::Month]
-                .map(|tier| KeepReason::Tier(name.clone(), tier, manifest.backup.time()))
+            [
+                RetentionTier::Interval,
+                RetentionTier::Hour,
+                RetentionTier::Day,
+                RetentionTier::Month,
+            ]
+            .map(|tier| KeepReason::RetentionTier(name.clone(), tier, manifest.backup.time()))
         });
         let decision = RetentionDecision::Keep(reasons.collect());
         let labels = Labels::of(&backup, Some(&decision));
@@ -148,7 +155,7 @@ mod tests {
         ] {
             for collection in contents.collections.values_mut() {
                 collection.verified = Some(VerificationLevel::L2);
-                collection.failed = failed;
+                collection.failed_verification = failed;
                 collection.test_restore_failed = test_restore_failed;
             }
             assert_eq!(verification(&contents), expected);

@@ -2,7 +2,7 @@
 //! anything.
 
 use anyhow::Result;
-use planner::backup::catalog::{BackupState, KnownBackup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::prune::retention::{RetentionDecision, decide_retention};
 use planner::ids::StoreId;
 use planner::records::backup::ids::BackupId;
@@ -53,8 +53,8 @@ impl Inventory {
     pub(crate) async fn list(&self, ours: &StoreId) -> Result<Catalog> {
         let settings = self.retention.as_ref().ok_or_else(disabled)?;
         let catalog = self.catalog(ours).await?;
-        let decisions = decide_retention(settings, catalog.seen(), catalog.is_failing());
-        let backups = catalog.seen().iter();
+        let decisions = decide_retention(settings, catalog.backups(), catalog.is_failing());
+        let backups = catalog.backups().iter();
         let backups = backups.map(|backup| listed(backup, decisions.get(&backup.id)));
         Ok(Catalog {
             backups: backups.collect(),
@@ -67,7 +67,7 @@ impl Inventory {
         ours: &StoreId,
         backup: BackupId,
     ) -> Result<(bool, String)> {
-        pin::removable(&self.store, ours, backup).await?;
+        pin::removable_pin(&self.store, ours, backup).await?;
         let Some(settings) = &self.retention else {
             return Ok((
                 false,
@@ -76,10 +76,10 @@ impl Inventory {
         };
         let catalog = self.catalog(ours).await?;
         // Retention keeps more while a backup is unreadable, so its decision would not last.
-        if let Some(why) = catalog.unread() {
+        if let Some(why) = catalog.first_read_error() {
             anyhow::bail!("cannot tell whether retention would delete backup {backup}: {why}");
         }
-        let mut backups = catalog.seen().to_vec();
+        let mut backups = catalog.backups().to_vec();
         for known in backups.iter_mut().filter(|known| known.id == backup) {
             known.pinned = false;
         }
@@ -107,7 +107,7 @@ fn disabled() -> anyhow::Error {
     Rejected::Conflict(why.to_owned()).into()
 }
 
-fn listed(backup: &KnownBackup, decision: Option<&RetentionDecision>) -> ListedBackup {
+fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> ListedBackup {
     let (verdict, why) = match decision {
         Some(RetentionDecision::Keep(reasons)) => {
             let reasons: Vec<_> = reasons.iter().map(ToString::to_string).collect();
@@ -126,18 +126,19 @@ fn listed(backup: &KnownBackup, decision: Option<&RetentionDecision>) -> ListedB
         why,
         bytes: contents.map(|contents| contents.bytes),
         pinned: backup.pinned,
-        restorable: contents.is_some_and(|it| it.collections.values().any(|one| one.is_good())),
+        restorable: contents
+            .is_some_and(|it| it.collections.values().any(|one| one.is_restorable())),
         labels: Labels::of(backup, decision),
     }
 }
 
 /// The `state` field of the JSON output.
-fn state(backup: &KnownBackup) -> String {
+fn state(backup: &CatalogedBackup) -> String {
     if backup.tombstoned {
         return "given up".to_owned();
     }
     match &backup.state {
-        BackupState::Made(contents) => {
+        BackupState::Finished(contents) => {
             let complete = contents
                 .collections
                 .values()
@@ -146,8 +147,8 @@ fn state(backup: &KnownBackup) -> String {
             format!("{complete}/{} complete", contents.collections.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
-        BackupState::Bare => "empty".to_owned(),
+        BackupState::EmptyDirectory => "empty".to_owned(),
         BackupState::Foreign(_) => "not ours".to_owned(),
-        BackupState::Unread(_) => "not read".to_owned(),
+        BackupState::Unreadable(_) => "not read".to_owned(),
     }
 }

@@ -116,30 +116,30 @@ async fn backup_for_request(
     let later = backups.into_iter().filter(|backup| backup.time() >= at);
     for backup in later.collect::<Vec<_>>() {
         match backup_store.plan(backup).await {
-            RecordRead::Good(plan) if is_for(&plan, token) => return Ok(Some(backup)),
+            RecordRead::Valid(plan) if is_for(&plan, token) => return Ok(Some(backup)),
             // The unreadable backup may be the requested one.
-            RecordRead::Unread(why) => bail!("cannot read backup {backup}: {why}"),
-            RecordRead::Good(_) | RecordRead::Refused(_) | RecordRead::Absent => {}
+            RecordRead::Unreadable(why) => bail!("cannot read backup {backup}: {why}"),
+            RecordRead::Valid(_) | RecordRead::Invalid(_) | RecordRead::Absent => {}
         }
     }
     Ok(None)
 }
 
 fn is_for(plan: &BackupPlan, token: &Token) -> bool {
-    let asked = plan.asked.as_ref();
-    asked.is_some_and(|asked| asked.token == *token)
+    let requested = plan.requester.as_ref();
+    requested.is_some_and(|requested| requested.token == *token)
 }
 
 /// Returns the backup's result, or `None` if it is still running or its state cannot be read.
 async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<String>> {
     let failure = match backup_store.tombstone(backup).await {
-        RecordRead::Good(tombstone) => format!("backup {backup} was abandoned: {}", tombstone.why),
-        RecordRead::Refused(why) => why.to_string(),
-        RecordRead::Unread(_) => return None,
+        RecordRead::Valid(tombstone) => format!("backup {backup} was abandoned: {}", tombstone.why),
+        RecordRead::Invalid(why) => why.to_string(),
+        RecordRead::Unreadable(_) => return None,
         RecordRead::Absent => match backup_store.manifest(backup).await {
-            RecordRead::Good(manifest) => return Some(verdict(&manifest)),
-            RecordRead::Refused(why) => why.to_string(),
-            RecordRead::Absent | RecordRead::Unread(_) => return None,
+            RecordRead::Valid(manifest) => return Some(verdict(&manifest)),
+            RecordRead::Invalid(why) => why.to_string(),
+            RecordRead::Absent | RecordRead::Unreadable(_) => return None,
         },
     };
     Some(Err(anyhow::Error::msg(failure)))
@@ -155,8 +155,12 @@ fn verdict(manifest: &BackupManifest) -> Result<String> {
         manifest.backup,
         all.len()
     );
-    let lacks = describe_incomplete(manifest);
-    ensure!(lacks.is_empty(), "{line}; incomplete: {}", lacks.join("; "));
+    let missing = describe_incomplete(manifest);
+    ensure!(
+        missing.is_empty(),
+        "{line}; incomplete: {}",
+        missing.join("; ")
+    );
     Ok(line)
 }
 

@@ -126,7 +126,7 @@ impl Verification {
     async fn total_bytes(&self) -> u64 {
         let mut total = 0_u64;
         for backup in &self.backups {
-            if let RecordRead::Good(manifest) = self.store.manifest(*backup).await {
+            if let RecordRead::Valid(manifest) = self.store.manifest(*backup).await {
                 let files = manifest.collections.iter().flat_map(|it| &it.files);
                 total = files.fold(total, |sum, file| sum.saturating_add(file.bytes));
             }
@@ -135,15 +135,15 @@ impl Verification {
     }
 
     async fn verify_all(&self, mut throttle: ReadThrottle, report: &impl Fn(Report)) -> Verdict {
-        let (mut checked, mut wrong, mut unread) = (false, false, false);
+        let (mut checked, mut wrong, mut unreadable) = (false, false, false);
         for backup in &self.backups {
             let one = verified(&self.store, *backup, &mut throttle).await;
             checked |= one.skipped.is_none();
-            wrong |= !one.files.wrong.is_empty();
-            unread |= !one.files.unread.is_empty();
+            wrong |= !one.files.corrupt.is_empty();
+            unreadable |= !one.files.unreadable.is_empty();
             report(Report::Verified(one));
         }
-        match (checked, wrong, unread) {
+        match (checked, wrong, unreadable) {
             // A missing or empty directory must not count as a successful verification.
             (false, ..) => Verdict::NothingChecked,
             (true, true, _) => Verdict::Corrupt,
@@ -161,15 +161,15 @@ async fn verified(store: &BackupStore, backup: BackupId, throttle: &mut ReadThro
         files: Checked::default(),
     };
     match store.tombstone(backup).await {
-        RecordRead::Good(_) | RecordRead::Refused(_) => {
+        RecordRead::Valid(_) | RecordRead::Invalid(_) => {
             found.skipped = Some("is being deleted".to_owned())
         }
-        RecordRead::Unread(why) => found.files.unread.push(why),
+        RecordRead::Unreadable(why) => found.files.unreadable.push(why),
         RecordRead::Absent => match store.manifest(backup).await {
             RecordRead::Absent => found.skipped = Some("has no manifest".to_owned()),
-            RecordRead::Refused(why) => found.files.wrong.push(why.to_string()),
-            RecordRead::Unread(why) => found.files.unread.push(why),
-            RecordRead::Good(manifest) => {
+            RecordRead::Invalid(why) => found.files.corrupt.push(why.to_string()),
+            RecordRead::Unreadable(why) => found.files.unreadable.push(why),
+            RecordRead::Valid(manifest) => {
                 found.files = check_through(store, &manifest, throttle).await;
                 let incomplete = manifest
                     .collections

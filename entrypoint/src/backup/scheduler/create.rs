@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::create::manifest::awaited;
+use planner::backup::create::manifest::awaited_shards;
 use planner::backup::create::plan::{CollectionDescriptions, NoPlan, add_sizes};
 use planner::backup::create::resume::{
-    FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up, is_worth_repeating,
+    FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_abandon, is_worth_repeating,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
@@ -24,7 +24,7 @@ use crate::backup::describe_collection::describe;
 use crate::backup::run::{self, BackupRun, NotFinished, Observation, Trigger};
 use crate::backup::{cluster_view, tombstone};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::Created;
 
 /// The timeout for the repository check before a backup. It is short, because the backup plan goes stale meanwhile.
@@ -70,9 +70,9 @@ impl BackupScheduler {
         catalog: &BackupCatalog,
     ) -> Result<bool> {
         self.hold_replicas().await;
-        let mut view = self.survey(cluster).await?;
+        let mut view = self.read_cluster(cluster).await?;
         let controller = self
-            .shared_status
+            .shared_state
             .borrow()
             .signals
             .controller
@@ -81,11 +81,11 @@ impl BackupScheduler {
         if let Some(controller) = controller {
             add_sizes(&mut view, &controller.view);
         }
-        let described = describe(&self.client, &view).await;
+        let descriptions = describe(&self.client, &view).await;
         let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
         let seen = Observation {
             view,
-            described,
+            descriptions,
             now,
         };
         let record = match self
@@ -108,7 +108,7 @@ impl BackupScheduler {
             .prepare(&record, REPOSITORY_CHECK_TIMEOUT)
             .await
         {
-            self.failures.refused(&chain(&error));
+            self.failures.record_permanent_failure(&error_chain(&error));
         }
         match self.run(cluster).begin(&record).await {
             Ok(Created::Ours) => {
@@ -122,7 +122,12 @@ impl BackupScheduler {
                     // If this fails, the next iteration or the next controller removes the request.
                     let _ = self.remove_request(request).await;
                 } else if let Some((failed, _)) = self.to_repeat.take()
-                    && self.settings.kept.interval.scheduled_time(backup.time()) == failed.time()
+                    && self
+                        .settings
+                        .retention
+                        .interval
+                        .scheduled_time(backup.time())
+                        == failed.time()
                 {
                     tracing::info!(
                         event = events::BACKUP_WAITS,
@@ -133,8 +138,8 @@ impl BackupScheduler {
             // Another controller wrote the plan first. The next catalog reload finds it.
             Ok(Created::Exists(_)) => {}
             // The write may have succeeded. If so, the next catalog reload finds the plan.
-            Err(error) if error.is_unclear() => {}
-            Err(error) => bail!("cannot start backup {backup}: {}", chain(&error)),
+            Err(error) if error.may_have_succeeded() => {}
+            Err(error) => bail!("cannot start backup {backup}: {}", error_chain(&error)),
         }
         Ok(true)
     }
@@ -142,13 +147,13 @@ impl BackupScheduler {
     /// Stops the controller from starting optional moves, and waits until a move that it is requesting right now is
     /// visible in Qdrant. The hold ends with this iteration unless a backup is running by then.
     async fn hold_replicas(&self) {
-        self.shared_status
-            .send_modify(|shared_status| shared_status.signals.backup.holds_replicas = true);
-        let mut statuses = self.shared_status.subscribe();
+        self.shared_state
+            .send_modify(|shared_state| shared_state.signals.backup.holds_replicas = true);
+        let mut statuses = self.shared_state.subscribe();
         let planned = statuses.borrow().signals.controller.planned_at;
         // The controller publishes a plan, checks the hold, and sends its requests before it publishes the next plan.
-        let requested = statuses.wait_for(|shared_status| {
-            let controller = &shared_status.signals.controller;
+        let requested = statuses.wait_for(|shared_state| {
+            let controller = &shared_state.signals.controller;
             planned.is_none() || controller.is_idle || controller.planned_at != planned
         });
         if tokio::time::timeout(CONTROLLER_TIMEOUT, requested)
@@ -162,8 +167,8 @@ impl BackupScheduler {
     /// The repetition of a scheduled backup that lost a source, if one is due. It stays due until a plan is stored.
     pub(super) fn due_repetition(&self, catalog: &BackupCatalog, now: Utc) -> Option<BackupId> {
         let failed = self.to_repeat.map(|(backup, at)| (backup, at.elapsed()))?;
-        let every = self.settings.kept.interval;
-        due_repetition(every, failed, catalog.newest(), catalog.seen(), now)
+        let every = self.settings.retention.interval;
+        due_repetition(every, failed, catalog.newest(), catalog.backups(), now)
     }
 
     /// Advances a running backup, and returns whether it has ended.
@@ -189,22 +194,22 @@ impl BackupScheduler {
     ) -> Result<bool> {
         // The manifest may already exist, from a write whose response was lost or from another controller.
         match self.backup_store.manifest(running_backup.plan.backup).await {
-            RecordRead::Good(_) => return Ok(true),
+            RecordRead::Valid(_) => return Ok(true),
             RecordRead::Absent => {}
-            RecordRead::Refused(why) => bail!("has an invalid manifest: {why:#}"),
-            RecordRead::Unread(why) => bail!("cannot be read: {why:#}"),
+            RecordRead::Invalid(why) => bail!("has an invalid manifest: {why:#}"),
+            RecordRead::Unreadable(why) => bail!("cannot be read: {why:#}"),
         }
-        let unread = self
+        let unreadable = self
             .backup_store
             .parts(&running_backup.plan, &mut running_backup.parts)
             .await;
         let plan = &running_backup.plan;
         let age = now.since(plan.planned).max(running_backup.since.elapsed());
         let late = age > FINISH_WITHIN;
-        if let Some(why) = unread.first().filter(|_| !late) {
+        if let Some(why) = unreadable.first().filter(|_| !late) {
             bail!("cannot be read: {why:#}");
         }
-        let view = self.survey(cluster).await?;
+        let view = self.read_cluster(cluster).await?;
         let unfinished = UnfinishedBackup {
             plan,
             parts: &running_backup.parts,
@@ -212,15 +217,15 @@ impl BackupScheduler {
             newest: running_backup.newest,
             generation: &cluster.generation,
             view: &view,
-            limit: FINISH_WITHIN,
+            max_age: FINISH_WITHIN,
         };
-        if plan.origin == BackupOrigin::Clock {
+        if plan.origin == BackupOrigin::Scheduled {
             self.to_repeat = is_worth_repeating(unfinished).then(|| (plan.backup, Instant::now()));
         }
-        if let ResumeDecision::GiveUp(why) = finish_or_give_up(unfinished) {
+        if let ResumeDecision::Abandon(why) = finish_or_abandon(unfinished) {
             return self.abort(running_backup, now, &why.to_string()).await;
         }
-        let waits = awaited(plan, &running_backup.parts, &view);
+        let waits = awaited_shards(plan, &running_backup.parts, &view);
         // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
         if let Some((index, shard, holder)) = waits.first()
             && age < FINISH_WITHIN / 2
@@ -230,16 +235,16 @@ impl BackupScheduler {
                 "is waiting for {left} shard uploads, including shard {shard} of collection {index} from peer {peer}"
             );
         }
-        let described = describe(&self.client, &view).await;
+        let descriptions = describe(&self.client, &view).await;
         // Reading a collection's configuration can fail briefly while a dead peer is being removed.
-        if let Some(what) = undescribed(plan, &described)
+        if let Some(what) = undescribed(plan, &descriptions)
             && age < FINISH_WITHIN / 2
         {
             bail!("is waiting for the configuration of collection {what}");
         }
         let seen = Observation {
             view,
-            described,
+            descriptions,
             now,
         };
         let finished = self
@@ -251,7 +256,7 @@ impl BackupScheduler {
             Err(NotFinished::Never(why)) => return self.abort(running_backup, now, &why).await,
             Err(why) => return Err(why.into()),
         };
-        self.failed = run::failed(plan, &running_backup.parts);
+        self.failed = run::failed_replicas(plan, &running_backup.parts);
         self.record_finished(&manifest, seen.view.peers.len());
         Ok(true)
     }
@@ -259,15 +264,16 @@ impl BackupScheduler {
     /// Updates the alarms after a cluster of `peers` nodes has finished a backup.
     pub(super) fn record_finished(&mut self, manifest: &BackupManifest, peers: usize) {
         self.backup_progress.advance();
-        self.failures.made(manifest);
+        self.failures.record_backup(manifest);
         if manifest.scope != BackupScope::All {
             return;
         }
         let took = manifest.ended.since(manifest.started);
-        self.slow_backups = match final_backup::is_tight(took, self.settings.stop_leaves) {
-            true => self.slow_backups.saturating_add(1),
-            false => 0,
-        };
+        self.slow_backups =
+            match final_backup::is_likely_to_time_out(took, self.settings.final_backup_time) {
+                true => self.slow_backups.saturating_add(1),
+                false => 0,
+            };
         // With several nodes, one slow backup is normal when a source is replaced or reads a shard in full, so only
         // several slow backups in a row raise the alarm.
         let in_a_row = if peers == 1 { 1 } else { 3 };
@@ -278,7 +284,10 @@ impl BackupScheduler {
     async fn abort(&mut self, running_backup: &RunningBackup, now: Utc, why: &str) -> Result<bool> {
         let plan = &running_backup.plan;
         // A shard keeps its source, so an unreadable replica would otherwise abort every later backup too.
-        run::add_failed(&mut self.failed, run::failed(plan, &running_backup.parts));
+        run::add_failed(
+            &mut self.failed,
+            run::failed_replicas(plan, &running_backup.parts),
+        );
         let backup = plan.backup;
         let cluster = &plan.source.cluster;
         let tombstone = tombstone(backup, cluster, &self.settings.task, now, why);
@@ -295,10 +304,10 @@ impl BackupScheduler {
     }
 
     /// Reads the current cluster state, and checks that the generation has not changed.
-    async fn survey(&self, cluster: &ClusterContext) -> Result<ClusterView> {
-        cluster_view::survey(
+    async fn read_cluster(&self, cluster: &ClusterContext) -> Result<ClusterView> {
+        cluster_view::read_cluster(
             &self.client,
-            &self.shared_status,
+            &self.shared_state,
             &self.leadership,
             &cluster.generation,
         )

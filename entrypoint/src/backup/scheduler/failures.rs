@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, BackupScope};
 
-use crate::backup::run::lack;
+use crate::backup::run::describe_missing;
 
 /// The backup failures seen during this leader's term.
 #[derive(Debug, Default)]
@@ -22,13 +22,13 @@ impl Failures {
     }
 
     /// Records a failure that prevents all backups and does not resolve by itself.
-    pub(super) fn refused(&mut self, why: &str) {
+    pub(super) fn record_permanent_failure(&mut self, why: &str) {
         self.alarm = Some(format!("backups cannot run: {why}"));
     }
 
     /// Records a finished backup. The alarm needs two incomplete backups in a row, because a single incomplete backup
     /// is expected whenever a source task dies. The next backup then uses another replica.
-    pub(super) fn made(&mut self, manifest: &BackupManifest) {
+    pub(super) fn record_backup(&mut self, manifest: &BackupManifest) {
         if manifest.scope != BackupScope::All {
             return;
         }
@@ -37,7 +37,7 @@ impl Failures {
             .clone()
             .filter(|it| self.last_incomplete.contains(&it.name));
         self.alarm = again.next().map(|first| {
-            let (all, first) = (1 + again.count(), lack(first));
+            let (all, first) = (1 + again.count(), describe_missing(first));
             format!(
                 "{all} collection(s) were incomplete in two consecutive backups, including {first}"
             )
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn alarm_names_a_collection_from_its_second_incomplete_backup_until_it_is_complete() {
         let (mut failures, mut manifest) = (Failures::default(), sample::manifest());
-        failures.made(&manifest);
+        failures.record_backup(&manifest);
         assert_eq!(failures.alarm(), None);
-        failures.made(&manifest);
+        failures.record_backup(&manifest);
         let alarm = failures.alarm().unwrap();
         assert!(
             alarm.contains(
@@ -67,7 +67,7 @@ mod tests {
         for collection in &mut manifest.collections {
             collection.complete = true;
         }
-        failures.made(&manifest);
+        failures.record_backup(&manifest);
         assert_eq!(failures.alarm(), None);
     }
 }

@@ -12,7 +12,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::catalog::KnownBackup;
+use planner::backup::catalog::CatalogedBackup;
 use planner::backup::create::resume::FINISH_WITHIN;
 use planner::backup::prune::repository::is_backup_near;
 use planner::backup::prune::retention;
@@ -30,22 +30,22 @@ use tokio::sync::watch as channel;
 
 use self::create::RunningBackup;
 use self::failures::Failures;
-use super::announced_wait::AnnouncedWait;
-use super::catalog::{BackupCatalog, Reader};
-use super::idle::Idle;
-use super::left_out;
+use super::catalog::{BackupCatalog, CatalogSource};
+use super::commit_watch::CommitWatch;
 use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
+use super::recovery_losses;
 use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
+use super::wait_log::WaitLog;
 use super::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{Due, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::signals::BackupSignals;
-use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedStatus};
+use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedState};
 
 /// The bounds of the interval at which the scheduler checks the clock or a running backup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -63,7 +63,7 @@ const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish w
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The backup interval and retention policy.
-    pub kept: retention::RetentionSettings,
+    pub retention: retention::RetentionSettings,
     /// This task's ID.
     pub task: TaskId,
     /// Whether to store shards in the restic repository.
@@ -71,7 +71,7 @@ pub(crate) struct Settings {
     /// Qdrant's storage directory.
     pub storage: std::path::PathBuf,
     /// The time available for the final backup during a shutdown.
-    pub stop_leaves: Duration,
+    pub final_backup_time: Duration,
 }
 
 /// The backup scheduler for one leader term. The next leader's scheduler rebuilds the state from the store.
@@ -79,7 +79,7 @@ pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
     backup_store: BackupStore,
-    shared_status: channel::Sender<SharedStatus>,
+    shared_state: channel::Sender<SharedState>,
     leadership: Leadership,
     /// The state kept between iterations. `None` until the system time is valid.
     state: Option<SchedulerState>,
@@ -90,7 +90,7 @@ pub(crate) struct BackupScheduler {
     failed: FailedReplicas,
     /// The scheduled backup that lost a source replica, and when it was last seen running.
     to_repeat: Option<(BackupId, Instant)>,
-    wait_reason: AnnouncedWait,
+    wait_reason: WaitLog,
     /// The summary of the backups as last read; `None` until the first read in this term.
     summary: Option<BackupSummary>,
     /// The number of scheduled backups missed since this task started.
@@ -120,7 +120,7 @@ struct ClusterContext {
 struct SchedulerState {
     left_out: Option<String>,
     clock: BackupSchedule,
-    idle: Idle,
+    idle: CommitWatch,
     /// The catalog of backups, reloaded after every change that this scheduler makes to the store.
     catalog: BackupCatalog,
     /// The Qdrant version. It is read only once, because it cannot change within a task.
@@ -137,28 +137,28 @@ impl BackupScheduler {
         settings: Settings,
         client: Client,
         backup_store: BackupStore,
-        shared_status: channel::Sender<SharedStatus>,
+        shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
-        let missed = shared_status.borrow().status.backups.missed;
+        let missed = shared_state.borrow().status.backups.missed;
         let pruner = Pruner::new(
             backup_store.clone(),
             settings.task.clone(),
-            settings.kept.clone(),
+            settings.retention.clone(),
         );
         Self {
             settings,
             client,
             repository_pruning: RepositoryPruning::new(backup_store.clone()),
             backup_store,
-            shared_status,
+            shared_state,
             leadership,
             state: None,
             pruner,
             running_backup: None,
             failed: FailedReplicas::new(),
             to_repeat: None,
-            wait_reason: AnnouncedWait::default(),
+            wait_reason: WaitLog::default(),
             summary: None,
             missed,
             failures: Failures::default(),
@@ -174,7 +174,7 @@ impl BackupScheduler {
     /// Polls often enough to start a scheduled backup within its tolerance.
     fn next(&self) -> Next {
         Next::After(
-            (self.settings.kept.interval.tolerance() / 8)
+            (self.settings.retention.interval.tolerance() / 8)
                 .clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
         )
     }
@@ -194,23 +194,23 @@ impl BackupScheduler {
         // Before any backup is deleted, always check whether an operator has paused the controller.
         let prunes = self.pruner.is_behind() || !state.catalog.is_fresh(Instant::now());
         let (mut paused, mut stored_request) = (None, StoredRequest::Nothing);
-        if !state.idle.lasts(&self.shared_status) || prunes {
+        if !state.idle.is_unchanged(&self.shared_state) || prunes {
             paused = pause::read(&self.client).await?;
             stored_request = request::read(&self.client).await?;
             if paused.is_none() && matches!(stored_request, StoredRequest::Nothing) {
-                state.idle.found_nothing();
+                state.idle.record_no_request();
             }
         }
         let cluster = self.cluster_context(&mut state.qdrant).await?;
         if let Some(running_backup) = self.running_backup.take() {
             let plan = &running_backup.plan;
-            let token = plan.asked.as_ref().map(|asked| asked.token.clone());
+            let token = plan.requester.as_ref().map(|asked| asked.token.clone());
             let input = RequestInput {
                 now,
-                interval: self.settings.kept.interval,
+                interval: self.settings.retention.interval,
                 backups: Observed::Unknown("a backup is in progress".to_owned()),
-                under_way: Some((plan.backup, token)),
-                clock: None,
+                running_backup: Some((plan.backup, token)),
+                schedule: None,
                 hold: None,
             };
             // Discard the reason why the request must wait: the running backup's own wait reason is more useful.
@@ -262,17 +262,19 @@ impl BackupScheduler {
         if let DueBackup::NotYet { .. } = scheduled {
             let input = RequestInput {
                 now,
-                interval: self.settings.kept.interval,
-                backups: catalog.asked(),
-                under_way: None,
-                clock: Some(scheduled.clone()),
+                interval: self.settings.retention.interval,
+                backups: catalog.requested_backups(),
+                running_backup: None,
+                schedule: Some(scheduled.clone()),
                 hold: off,
             };
             manual = self.handle_request(stored_request, &input).await?;
         }
         let (requested, request) = manual.unzip();
-        let token = request.as_ref().map(|request| request.asked.token.clone());
-        let (unreadable, failure) = (catalog.unread(), state.last_plan_failure.as_ref());
+        let token = request
+            .as_ref()
+            .map(|request| request.requester.token.clone());
+        let (unreadable, failure) = (catalog.first_read_error(), state.last_plan_failure.as_ref());
         let candidates = BackupCandidates {
             scheduled: &scheduled,
             requested: requested.map(|backup| RequestedBackup {
@@ -327,14 +329,14 @@ impl BackupScheduler {
         }
         let tick = state.clock.tick(&ScheduleInput {
             now,
-            taken: catalog.taken(),
+            existing_backups: catalog.scheduled_backups(),
             hold,
         });
         self.missed = self.missed.saturating_add(tick.missed);
         self.summary = Some(BackupSummary {
-            newest: newest_complete(catalog.seen()),
+            newest: newest_complete(catalog.backups()),
             missed: self.missed,
-            all: status::summary(catalog.seen()),
+            all: status::summary(catalog.backups()),
         });
         if tick.missed > 0 {
             let missed = tick.missed;
@@ -344,15 +346,15 @@ impl BackupScheduler {
                 "Scheduled backups were missed"
             );
         }
-        let unreadable = catalog.unread();
-        let unreadable_for = catalog.unread_since().map(|since| since.elapsed());
+        let unreadable = catalog.first_read_error();
+        let unreadable_for = catalog.unreadable_since().map(|since| since.elapsed());
         let problems = BackupProblems {
             clock: tick.alarm,
             unreadable: unreadable_for.zip(unreadable.as_deref()),
             recovery_losses: state.left_out.clone(),
-            pruning: self.repository_pruning.stuck(),
+            pruning: self.repository_pruning.alarm(),
         };
-        self.warnings = problems.messages(self.settings.kept.interval, catalog.seen());
+        self.warnings = problems.messages(self.settings.retention.interval, catalog.backups());
         tick.verdict
     }
 
@@ -372,7 +374,7 @@ impl BackupScheduler {
                 tracing::warn!(
                     event = events::BACKUP_WAITS,
                     "Cannot add the new backup password; keep ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS set. Retrying: {}",
-                    chain(&error)
+                    error_chain(&error)
                 );
             }
         });
@@ -387,32 +389,32 @@ impl BackupScheduler {
         paused: bool,
         requested: bool,
     ) -> Result<()> {
-        let (ours, running, catalog) =
+        let (store_id, qdrant_version, catalog) =
             (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
         // Read the list of checked packs before the reload, so that the reloaded catalog includes their verification
         // results.
         let checked = self
-            .shared_status
+            .shared_state
             .borrow()
             .signals
             .verification
             .checked_packs
             .clone();
         catalog
-            .reload(Reader {
+            .reload(CatalogSource {
                 backup_store: &self.backup_store,
-                ours,
-                running,
+                store_id,
+                qdrant_version,
             })
             .await?;
-        let ended = |backup: &KnownBackup| {
-            let took = Duration::from_secs(backup.contents()?.seconds);
+        let ended = |backup: &CatalogedBackup| {
+            let took = Duration::from_secs(backup.contents()?.duration_seconds);
             Some(backup.id.time().plus(took))
         };
-        if let Some(ended) = catalog.seen().iter().filter_map(ended).max() {
+        if let Some(ended) = catalog.backups().iter().filter_map(ended).max() {
             self.backup_progress.advanced_ago(now.since(ended));
         }
-        let reading = restore_records::reading(&self.client).await;
+        let reading = restore_records::backup_in_use(&self.client).await;
         if let Ok(Some(backup)) = reading {
             catalog.mark_in_use(backup);
         }
@@ -420,7 +422,7 @@ impl BackupScheduler {
         if let Err(why) = &reading {
             let why = format!(
                 "cannot tell which backup a restore is using: {}",
-                chain(why)
+                error_chain(why)
             );
             self.retention_progress.held_up(&why);
             self.repository_pruning.progress.held_up(why);
@@ -428,15 +430,15 @@ impl BackupScheduler {
             // A failed deletion must not block the next backup.
             let mut problems = self
                 .pruner
-                .prune(catalog, ours, running, &checked, now)
+                .prune(catalog, store_id, qdrant_version, &checked, now)
                 .await;
             match problems.first() {
                 Some(why) => self.retention_progress.held_up(why),
                 None => self.retention_progress.advance(),
             }
-            let every = self.settings.kept.interval;
+            let every = self.settings.retention.interval;
             let near = |waited| is_backup_near(every, now, requested, waited);
-            let pruned = self.repository_pruning.poll(catalog.seen(), near).await;
+            let pruned = self.repository_pruning.poll(catalog.backups(), near).await;
             if let Err(error) = pruned {
                 let why = format!("{error:#}");
                 self.repository_pruning.progress.held_up(&why);
@@ -447,7 +449,8 @@ impl BackupScheduler {
             }
         }
         state.left_out =
-            left_out::alarm(&self.backup_store, catalog.seen(), state.left_out.take()).await;
+            recovery_losses::alarm(&self.backup_store, catalog.backups(), state.left_out.take())
+                .await;
         catalog.mark_fresh();
         Ok(())
     }
@@ -466,10 +469,12 @@ impl BackupScheduler {
         match decide_request(&request, input) {
             RequestDecision::Due(backup) => Ok(Some((backup, request))),
             RequestDecision::Waits(why) => {
-                let by = &request.asked.by;
+                let by = &request.requester.by;
                 Err(anyhow!("the backup requested by {by} is waiting: {why:#}"))
             }
-            RequestDecision::Taken(_) => self.remove_request(&request).await.map(|()| None),
+            RequestDecision::AlreadyStarted(_) => {
+                self.remove_request(&request).await.map(|()| None)
+            }
             RequestDecision::Dropped(why) => {
                 self.drop_request(&request, &why.to_string()).await?;
                 Ok(None)
@@ -479,12 +484,15 @@ impl BackupScheduler {
 
     /// Removes a request from the cluster metadata. If that fails, the token in the plan prevents a second backup.
     async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
-        Ok(request::end(&self.client, &request.asked.token).await?)
+        Ok(request::remove(&self.client, &request.requester.token).await?)
     }
 
     async fn drop_request(&self, request: &BackupRequest, why: &str) -> Result<()> {
         self.remove_request(request).await?;
-        let (by, what) = (&request.asked.by, request::what(&request.scope));
+        let (by, what) = (
+            &request.requester.by,
+            request::describe_scope(&request.scope),
+        );
         tracing::warn!(
             event = events::BACKUP_REQUEST_DROPPED,
             "Dropped the request from {by} for {what}: {why}"
@@ -494,7 +502,7 @@ impl BackupScheduler {
 
     /// Whether the cluster has no collections. Qdrant is queried only while a scheduled backup could start.
     async fn is_empty(&self, now: Utc) -> Result<bool> {
-        let every = self.settings.kept.interval;
+        let every = self.settings.retention.interval;
         if now.since(every.scheduled_time(now)) > every.tolerance() {
             return Ok(false);
         }
@@ -508,7 +516,7 @@ impl BackupScheduler {
             let version = self.client.version().await?;
             *qdrant = Some(version);
         }
-        let (store, generation) = cluster_view::place(&self.shared_status)?;
+        let (store, generation) = cluster_view::store_and_generation(&self.shared_state)?;
         Ok(ClusterContext {
             store,
             generation,
@@ -519,7 +527,7 @@ impl BackupScheduler {
     /// Logs a wait reason if it is new. Rate-limited, because a reason may contain a changing duration.
     fn log_wait(&mut self, what: String) {
         self.backup_progress.held_up(&what);
-        if self.wait_reason.is_news(what.clone()) {
+        if self.wait_reason.should_log(what.clone()) {
             tracing::info!(event = events::BACKUP_WAITS, "{what}");
         }
     }
@@ -544,16 +552,16 @@ impl BackupScheduler {
                 .running_backup
                 .as_ref()
                 .map(|running_backup| running_backup.plan.backup),
-            waits: self.wait_reason.text().unwrap_or_default().to_owned(),
-            kept: self.summary.clone(),
+            wait_reason: self.wait_reason.text().unwrap_or_default().to_owned(),
+            summary: self.summary.clone(),
             alarm,
             missed: self.missed,
         };
-        self.shared_status.send_if_modified(|shared_status| {
+        self.shared_state.send_if_modified(|shared_state| {
             let changed =
-                shared_status.status.backups != current || shared_status.signals.backup != signals;
-            shared_status.signals.backup = signals;
-            shared_status.status.backups = current;
+                shared_state.status.backups != current || shared_state.signals.backup != signals;
+            shared_state.signals.backup = signals;
+            shared_state.status.backups = current;
             changed
         });
     }
@@ -574,9 +582,9 @@ impl LeaderJob for BackupScheduler {
             )),
             Some(now) => {
                 let mut state = self.state.take().unwrap_or_else(|| SchedulerState {
-                    clock: BackupSchedule::new(self.settings.kept.interval, now),
+                    clock: BackupSchedule::new(self.settings.retention.interval, now),
                     catalog: BackupCatalog::default(),
-                    idle: Idle::default(),
+                    idle: CommitWatch::default(),
                     qdrant: None,
                     reloaded_for: None,
                     last_plan_failure: None,
@@ -597,12 +605,12 @@ impl LeaderJob for BackupScheduler {
 
     fn due(&self) -> Vec<Due> {
         // A backup waits this long for its uploads before it finishes. Pruning follows each backup.
-        let cycle = self.settings.kept.interval.length() + FINISH_WITHIN / 2;
+        let cycle = self.settings.retention.interval.length() + FINISH_WITHIN / 2;
         let backup = self.backup_progress.due("the next backup");
         let retention = self.retention_progress.due("deleting expired backups");
         // One backup may be missed, and one pass of retention may fail.
         vec![
-            backup.every(cycle + self.settings.kept.interval.length()),
+            backup.every(cycle + self.settings.retention.interval.length()),
             retention.every(cycle * 3),
             self.repository_pruning.due(cycle),
         ]
@@ -613,9 +621,9 @@ impl LeaderJob for BackupScheduler {
             missed: self.missed,
             ..BackupStatus::default()
         };
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.backups = status;
-            shared_status.signals.backup = BackupSignals::default();
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.backups = status;
+            shared_state.signals.backup = BackupSignals::default();
         });
     }
 }

@@ -30,11 +30,11 @@ fn fixture() -> Fixture {
     let qdrant = TcpListener::bind("127.0.0.1:0").unwrap();
     let base = qdrant.local_addr().unwrap().try_into().unwrap();
     let settings = Settings {
-        kept: RetentionSettings::default(),
+        retention: RetentionSettings::default(),
         task: "task-1".into(),
         repository: false,
         storage: store.dir.path().to_owned(),
-        stop_leaves: STOP_LEAVES,
+        final_backup_time: STOP_LEAVES,
     };
     let scheduler = BackupScheduler::new(
         settings,
@@ -55,7 +55,7 @@ async fn a_repetition_stays_due_if_planning_fails() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
     let (failed, catalog) = (sample::manifest(), BackupCatalog::default());
-    let waited = scheduler.settings.kept.interval.tolerance() / 4;
+    let waited = scheduler.settings.retention.interval.tolerance() / 4;
     scheduler.to_repeat = Some((failed.backup, Instant::now().checked_sub(waited).unwrap()));
     let now = failed.ended.plus(waited);
     let cluster = ClusterContext {
@@ -75,7 +75,7 @@ async fn a_repetition_stays_due_if_planning_fails() {
 async fn replicas_are_held_before_planning_and_released_if_no_backup_starts() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
-    let status = scheduler.shared_status.clone();
+    let status = scheduler.shared_state.clone();
     let held = || status.borrow().signals.backup.holds_replicas;
     let source = sample::manifest().source;
     let cluster = ClusterContext {
@@ -111,13 +111,7 @@ fn warns_after(
     manifest.ended = manifest.started.plus(took);
     scheduler.record_finished(&manifest, peers);
     scheduler.publish_status();
-    let alarm = scheduler
-        .shared_status
-        .borrow()
-        .status
-        .backups
-        .alarm
-        .clone();
+    let alarm = scheduler.shared_state.borrow().status.backups.alarm.clone();
     alarm.is_some_and(|text| text.contains(FINAL_BACKUP_TOO_SLOW))
 }
 
@@ -141,7 +135,7 @@ async fn a_finished_backup_is_progress_and_clears_the_reason() {
     scheduler.record_finished(&sample::manifest(), 1);
     let due = scheduler.due().remove(0);
     let due = due.at("backup", Instant::now());
-    assert!(due.idle.is_some() && due.reason.is_empty(), "{due:?}");
+    assert!(due.idle_for.is_some() && due.reason.is_empty(), "{due:?}");
 }
 
 #[tokio::test]

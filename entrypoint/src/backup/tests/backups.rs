@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use planner::backup::catalog::BackupState;
-use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
+use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::names::ShardId;
 use planner::observed::Observed;
 use planner::records::backup::ids::CollectionIndex;
@@ -55,7 +55,7 @@ async fn folder(bench: &Bench) -> BackupFolder {
 }
 
 fn state(records: BackupFolder) -> BackupState {
-    known_backup(&records, &"store".into(), "1.19.0").state
+    catalog_entry(&records, &"store".into(), "1.19.0").state
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn folder_returns_all_records_of_a_backup() {
     let nothing = folder(&bench).await;
     assert!(!nothing.pinned);
     assert_eq!(nothing.verifications, Observed::Known(Vec::new()));
-    assert_eq!(state(nothing), BackupState::Bare);
+    assert_eq!(state(nothing), BackupState::EmptyDirectory);
     create_backup(&bench).await;
     let (first, second) = (at("20260301T000007Z"), at("20260302T000007Z"));
     let verifications = [
@@ -81,15 +81,15 @@ async fn folder_returns_all_records_of_a_backup() {
     bench.lay("proofs/l2-20260303T000007Z.json", b"{\"format\": 2}");
     bench.lay("proofs/notes.txt", b"theirs");
     let records = folder(&bench).await;
-    assert_eq!(records.plan, RecordRead::Good(sample::plan(1)));
-    assert_eq!(records.manifest, RecordRead::Good(sample::manifest()));
+    assert_eq!(records.plan, RecordRead::Valid(sample::plan(1)));
+    assert_eq!(records.manifest, RecordRead::Valid(sample::manifest()));
     assert_eq!(records.tombstone, RecordRead::Absent);
     assert_eq!(
         records.verifications,
         Observed::Known(verifications.to_vec())
     );
     assert!(!records.pinned);
-    assert!(matches!(state(records), BackupState::Made(_)));
+    assert!(matches!(state(records), BackupState::Finished(_)));
 
     assert_eq!(
         bench.backup_store.create(&sample::pin("me")).await.unwrap(),
@@ -104,9 +104,9 @@ async fn folder_returns_all_records_of_a_backup() {
         Created::Ours
     );
     let records = folder(&bench).await;
-    assert_eq!(records.tombstone, RecordRead::Good(sample::tombstone()));
+    assert_eq!(records.tombstone, RecordRead::Valid(sample::tombstone()));
     assert!(records.pinned);
-    assert!(known_backup(&records, &"store".into(), "1.19.0").tombstoned);
+    assert!(catalog_entry(&records, &"store".into(), "1.19.0").tombstoned);
 }
 
 #[tokio::test]
@@ -127,8 +127,8 @@ async fn read_error_marks_a_backup_as_unreadable_or_pinned() {
         bench.store.inject(op, Fault::ErrorBefore);
         let records = folder(&bench).await;
         assert_eq!(records.pinned, step == 2, "{records:?}");
-        let unread = matches!(state(records.clone()), BackupState::Unread(_));
-        assert_eq!(unread, step != 2, "{step}: {records:?}");
+        let unreadable = matches!(state(records.clone()), BackupState::Unreadable(_));
+        assert_eq!(unreadable, step != 2, "{step}: {records:?}");
     }
     bench.lay("pin.json", b"whatever");
     assert!(folder(&bench).await.pinned);
@@ -173,12 +173,12 @@ async fn parts_are_read_by_their_names() {
     // A record from a peer that is not in the plan.
     bench.lay("parts/c000-s0-2.json", b"broken");
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    let unread = bench.backup_store.parts(&plan, &mut parts).await;
-    assert_eq!(unread.len(), 1, "{unread:?}");
+    let unreadable = bench.backup_store.parts(&plan, &mut parts).await;
+    assert_eq!(unreadable.len(), 1, "{unreadable:?}");
     assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
     let refused = parts.iter().filter_map(|part| match &part.outcome {
         PartOutcome::Failed(why) => Some((part.shard, why.contains("parts/c000-s1-1.json"))),
-        PartOutcome::Taken(_) => None,
+        PartOutcome::Stored(_) => None,
     });
     assert_eq!(refused.collect::<Vec<_>>(), [(ShardId(1), true)]);
     assert!(parts.contains(&part), "{parts:?}");
@@ -193,11 +193,11 @@ async fn reading_parts_stops_when_the_store_hangs() {
     let gate = Gate::default();
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
     let mut parts = Vec::new();
-    let unread = bench
+    let unreadable = bench
         .backup_store
         .parts(&sample::plan(1000), &mut parts)
         .await;
-    assert_eq!((parts.len(), unread.len()), (0, 2), "{unread:?}");
+    assert_eq!((parts.len(), unreadable.len()), (0, 2), "{unreadable:?}");
     gate.open();
     bench.until_free().await;
 }
@@ -209,18 +209,20 @@ async fn only_recognised_files_of_a_backup_are_removed() {
     bench.lay("c000/s0-1.shard", b"12345");
     bench.lay("c000/s00-1.shard", b"theirs");
     bench.lay("notes.txt", b"theirs");
-    let BackupFiles { ours, foreign, .. } = bench.backup_store.entries(backup(SET)).await.unwrap();
-    let file = BackupEntry::Payload(CollectionIndex(0), ShardId(0), PEER);
-    let entries: Vec<_> = ours.iter().map(|(entry, _)| *entry).collect();
+    let BackupFiles {
+        own_files, foreign, ..
+    } = bench.backup_store.entries(backup(SET)).await.unwrap();
+    let file = BackupEntry::ShardFile(CollectionIndex(0), ShardId(0), PEER);
+    let entries: Vec<_> = own_files.iter().map(|(entry, _)| *entry).collect();
     assert_eq!(entries, [BackupEntry::Plan, BackupEntry::Manifest, file]);
-    assert_eq!(ours[2].1, 5);
+    assert_eq!(own_files[2].1, 5);
     assert_eq!(foreign, ["c000/s00-1.shard", "notes.txt"]);
     for entry in entries {
         assert!(bench.backup_store.remove(backup(SET), entry).await.unwrap());
         assert!(!bench.backup_store.remove(backup(SET), entry).await.unwrap());
     }
     let left = bench.backup_store.entries(backup(SET)).await.unwrap();
-    assert_eq!((left.ours.len(), left.foreign.len()), (0, 2));
+    assert_eq!((left.own_files.len(), left.foreign.len()), (0, 2));
     assert!(
         bench
             .backup_store
@@ -256,7 +258,7 @@ async fn hung_removal_has_an_unknown_outcome() {
         .remove(backup(SET), BackupEntry::Pin)
         .await
         .unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     gate.open();
     bench.until_free().await;
     assert!(

@@ -22,14 +22,18 @@ fn of(bytes: &[u8]) -> BackupManifest {
 #[track_caller]
 fn wrong(checked: &Checked, expected: &str) {
     let Checked {
-        good,
+        intact,
         bytes,
-        wrong,
-        unread,
+        corrupt,
+        unreadable,
     } = checked;
-    assert_eq!((*good, *bytes, unread.len()), (0, 0, 0), "{checked:?}");
+    assert_eq!(
+        (*intact, *bytes, unreadable.len()),
+        (0, 0, 0),
+        "{checked:?}"
+    );
     assert!(
-        wrong.len() == 1 && wrong[0].contains(expected),
+        corrupt.len() == 1 && corrupt[0].contains(expected),
         "{checked:?}"
     );
 }
@@ -45,8 +49,8 @@ async fn missing_or_corrupt_file_is_detected() {
     );
     bench.lay(FILE, &bytes);
     let checked = check(&bench.backup_store, &manifest).await;
-    assert_eq!((checked.good, checked.bytes), (1, bytes.len() as u64));
-    assert!(checked.wrong.is_empty() && checked.unread.is_empty());
+    assert_eq!((checked.intact, checked.bytes), (1, bytes.len() as u64));
+    assert!(checked.corrupt.is_empty() && checked.unreadable.is_empty());
 
     let mut other = bytes.clone();
     other[100_000] ^= 1;
@@ -71,10 +75,14 @@ async fn missing_or_corrupt_file_is_detected() {
 }
 
 fn unread(checked: &Checked, expected: &str) {
-    assert_eq!((checked.good, checked.wrong.len()), (0, 0), "{checked:?}");
-    let unread = &checked.unread;
+    assert_eq!(
+        (checked.intact, checked.corrupt.len()),
+        (0, 0),
+        "{checked:?}"
+    );
+    let unreadable = &checked.unreadable;
     assert!(
-        unread.len() == 1 && unread[0].contains(expected),
+        unreadable.len() == 1 && unreadable[0].contains(expected),
         "{checked:?}"
     );
 }
@@ -105,5 +113,5 @@ async fn read_error_is_not_corruption_and_does_not_hang() {
         gate.open();
         bench.until_free().await;
     }
-    assert_eq!(check(&bench.backup_store, &manifest).await.good, 1);
+    assert_eq!(check(&bench.backup_store, &manifest).await.intact, 1);
 }

@@ -17,7 +17,7 @@ use crate::backup::archive::tests::small;
 use crate::backup::file::FileWriter;
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::{Fault, Gate, key};
-use crate::store::{Op, Store as _, StoreError, Stored, sha256};
+use crate::store::{Op, Store as _, StoreError, StoredBlob, sha256};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
@@ -27,8 +27,8 @@ pub(crate) async fn begin(backup_store: &BackupStore, shard: u32) -> Result<File
         .await
 }
 
-fn as_file(kept: crate::backup::file::StoredShard) -> Stored {
-    Stored {
+fn as_file(kept: crate::backup::file::StoredShard) -> StoredBlob {
+    StoredBlob {
         size: kept.size,
         sha256: kept.sha256.unwrap(),
     }
@@ -49,7 +49,7 @@ pub(crate) async fn write(
     backup_store: &BackupStore,
     shard: u32,
     bytes: &[u8],
-) -> Result<Stored, FileError> {
+) -> Result<StoredBlob, FileError> {
     let mut file = begin(backup_store, shard).await?;
     push_all(&mut file, bytes, 4096).await?;
     file.finish().await.map(as_file)
@@ -60,7 +60,7 @@ async fn once_free(backup_store: &BackupStore, shard: u32) -> Result<FileWriter,
     let end = Instant::now() + LONG;
     loop {
         match begin(backup_store, shard).await {
-            Err(FileError::Stuck { .. }) if Instant::now() < end => {
+            Err(FileError::EarlierFileHangs { .. }) if Instant::now() < end => {
                 tokio::task::yield_now().await;
             }
             begun => return begun,
@@ -77,11 +77,11 @@ pub(crate) async fn arrival(gate: &Gate) {
 }
 
 #[track_caller]
-fn hangs(error: &FileError, wanted: Op) {
-    let FileError::Hangs { op, since, .. } = error else {
+fn hangs(error: &FileError, desired: Op) {
+    let FileError::TimedOut { op, since, .. } = error else {
         panic!("{error:?}");
     };
-    assert_eq!(*op, wanted);
+    assert_eq!(*op, desired);
     assert!(*since >= SHORT);
 }
 
@@ -96,9 +96,9 @@ async fn complete_archive_is_published() {
         file.push(Bytes::new()).await.unwrap();
         // The file is not visible before it is finished.
         let inside = bench.other().entries(backup(SET)).await.unwrap();
-        assert_eq!(inside.ours.len(), shard as usize);
+        assert_eq!(inside.own_files.len(), shard as usize);
         let stored = as_file(file.finish().await.unwrap());
-        let complete = Stored {
+        let complete = StoredBlob {
             size: bytes.len() as u64,
             sha256: sha256(&bytes),
         };
@@ -107,8 +107,8 @@ async fn complete_archive_is_published() {
         assert!(stored_file == bytes, "other bytes");
     }
     let inside = bench.backup_store.entries(backup(SET)).await.unwrap();
-    let last = BackupEntry::Payload(INDEX, ShardId(2), PEER);
-    assert_eq!(inside.ours.last(), Some(&(last, bytes.len() as u64)));
+    let last = BackupEntry::ShardFile(INDEX, ShardId(2), PEER);
+    assert_eq!(inside.own_files.last(), Some(&(last, bytes.len() as u64)));
     assert_eq!(bench.files(), [name(0), name(1), name(2)]);
 }
 
@@ -146,9 +146,9 @@ async fn invalid_archive_is_refused_before_its_end() {
     };
     assert_eq!((refusal.at, &refusal.fault), (0, &Broken::Checksum));
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
-    assert!(matches!(error, FileError::Over { .. }), "{error:?}");
+    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
     let error = file.finish().await.unwrap_err();
-    assert!(matches!(error, FileError::Over { .. }), "{error:?}");
+    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
     assert_eq!(bench.files(), [""; 0]);
 }
 
@@ -204,13 +204,13 @@ async fn one_file_is_written_at_a_time() {
     let bench = bench(SHORT);
     let file = begin(&bench.backup_store, 0).await.unwrap();
     let error = begin(&bench.backup_store, 1).await.unwrap_err();
-    let FileError::Occupied { path, by } = &error else {
+    let FileError::TooManyOpenFiles { path, by } = &error else {
         panic!("{error:?}");
     };
     assert_eq!((path, by), (&name(1), &name(0)));
     // A writer that is waiting for a slow source does not count as hung.
     assert_eq!(file.stalled(), std::time::Duration::ZERO);
-    assert_eq!(bench.backup_store.stuck(), []);
+    assert_eq!(bench.backup_store.hung_calls(), []);
     drop(file);
     begin(&bench.backup_store, 1).await.unwrap();
 }
@@ -256,7 +256,7 @@ async fn ambiguous_publish_is_an_error_even_if_the_file_exists() {
     bench.store.inject(Op::Publish, Fault::ErrorAfter);
     let error = write(&bench.backup_store, 0, &small(0)).await.unwrap_err();
     assert!(
-        matches!(&error, FileError::Store(e) if e.is_unclear()),
+        matches!(&error, FileError::Store(e) if e.may_have_succeeded()),
         "{error:?}"
     );
     assert_eq!(bench.files(), [name(0)]);
@@ -274,7 +274,7 @@ async fn read_back_after(
     bench: &Bench,
     bytes: &[u8],
     change: impl FnOnce(),
-) -> Result<Stored, FileError> {
+) -> Result<StoredBlob, FileError> {
     let gate = Gate::default();
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
     let (backup_store, bytes) = (bench.backup_store.clone(), bytes.to_vec());
@@ -330,7 +330,7 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
     drop(file);
     for _ in 0..50 {
         let error = begin(&bench.backup_store, 1).await.unwrap_err();
-        let FileError::Stuck {
+        let FileError::EarlierFileHangs {
             path,
             hung: Op::Write,
             by,
@@ -342,7 +342,7 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
         assert_eq!((path, by), (&name(1), &name(0)));
         assert!(*since >= SHORT);
     }
-    assert_eq!(bench.backup_store.stuck().len(), 1);
+    assert_eq!(bench.backup_store.hung_calls().len(), 1);
     // Record operations still work, and at most two threads have been in the store at once.
     bench.backup_store.backups().await.unwrap();
     assert!(bench.store.most_inside() <= 2);
@@ -382,7 +382,7 @@ async fn cancelled_push_aborts_the_file() {
     let pushing = push_all(&mut file, &bytes, 4096);
     assert!(cancel_at_gate(pushing, &gate).await);
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
-    assert!(matches!(error, FileError::Over { .. }), "{error:?}");
+    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
     gate.open();
     drop(begin(&bench.backup_store, 1).await.unwrap());
     assert_eq!(bench.store.blob(&key(&name(0))).unwrap().map(|_| ()), None);
@@ -409,7 +409,7 @@ async fn panic_in_the_store_is_an_error_and_the_next_file_succeeds() {
         let FileError::Store(error) = &error else {
             panic!("{error:?}");
         };
-        assert!(error.is_unclear(), "{error:?}");
+        assert!(error.may_have_succeeded(), "{error:?}");
     }
     write(&bench.backup_store, 0, &small(0)).await.unwrap();
     assert_eq!(bench.files(), [name(0)]);

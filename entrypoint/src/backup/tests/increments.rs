@@ -16,7 +16,7 @@ use super::{Bench, LONG, bench};
 use crate::backup::archive::verify;
 use crate::backup::file::{FileWriter, StoredShard};
 use crate::backup::{FileError, LocalShard};
-use crate::log::chain;
+use crate::log::error_chain;
 
 const SEGMENT: &str = "00000000-0000-4000-8000-000000000001";
 const SIZE: u64 = 100_001;
@@ -87,7 +87,7 @@ impl Shard {
     /// Backs up the shard, and checks that another task can read a full snapshot of it.
     async fn back_up(&self, bench: &Bench) -> StoredShard {
         let file = self.begin(bench).await;
-        let entries = self.entries(file.known().unwrap());
+        let entries = self.entries(file.unchanged_files().unwrap());
         let kept = send(file, entries).await.unwrap();
         let full = read(&bench.other(), &manifest(&kept).collections[0].files[0])
             .await
@@ -100,10 +100,10 @@ impl Shard {
             entry.read_to_end(&mut content).unwrap();
             found.push((entry.path().unwrap().display().to_string(), content));
         }
-        let mut wanted = self.entries(&KnownFiles::new()).split_off(1);
+        let mut desired = self.entries(&KnownFiles::new()).split_off(1);
         found.sort();
-        wanted.sort();
-        assert!(found == wanted);
+        desired.sort();
+        assert!(found == desired);
         kept
     }
 }
@@ -130,7 +130,7 @@ async fn a_file_of_the_manifest_that_is_neither_sent_nor_reused_fails_the_backup
     let (bench, shard) = (bench(LONG), Shard::of(&["a", "b"]));
     let mut entries = shard.entries(&KnownFiles::new());
     entries.retain(|(path, _)| !path.ends_with("/files/b"));
-    let why = chain(&send(shard.begin(&bench).await, entries).await.unwrap_err());
+    let why = error_chain(&send(shard.begin(&bench).await, entries).await.unwrap_err());
     assert!(why.contains("it lists b of segment"), "{why}");
 }
 
@@ -144,8 +144,8 @@ async fn replica_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
     assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
     let file = shard.begin(&bench).await;
     shard.put("a", 3, SIZE);
-    let entries = shard.entries(file.known().unwrap());
-    let why = chain(&send(file, entries).await.unwrap_err());
+    let entries = shard.entries(file.unchanged_files().unwrap());
+    let why = error_chain(&send(file, entries).await.unwrap_err());
     assert!(why.contains("was replaced during the backup"), "{why}");
     assert_eq!(shard.back_up(&bench).await.read / SIZE, 2);
 }
@@ -155,7 +155,7 @@ async fn a_file_with_an_equal_version_may_change_or_vanish_but_not_be_replaced()
     let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
     shard.back_up(&bench).await;
     let file = shard.begin(&bench).await;
-    let entries = shard.entries(file.known().unwrap());
+    let entries = shard.entries(file.unchanged_files().unwrap());
     let segment = shard.folder.path().join("segments").join(SEGMENT);
     fs::write(segment.join("a"), "written in place").unwrap();
     fs::remove_file(segment.join("b")).unwrap();
@@ -164,8 +164,8 @@ async fn a_file_with_an_equal_version_may_change_or_vanish_but_not_be_replaced()
     shard.back_up(&bench).await;
     let file = shard.begin(&bench).await;
     shard.put("a", 1, SIZE);
-    let entries = shard.entries(file.known().unwrap());
-    let why = chain(&send(file, entries).await.unwrap_err());
+    let entries = shard.entries(file.unchanged_files().unwrap());
+    let why = error_chain(&send(file, entries).await.unwrap_err());
     assert!(why.contains("was replaced during the backup"), "{why}");
 }
 
@@ -201,7 +201,14 @@ async fn a_final_backup_that_interrupts_an_upload_reads_only_changed_files() {
     shard.back_up(&bench).await;
     drop(shard.begin(&bench).await);
     // The next regular backup reads the whole shard, and is interrupted too.
-    assert!(shard.begin(&bench).await.known().unwrap().is_empty());
+    assert!(
+        shard
+            .begin(&bench)
+            .await
+            .unchanged_files()
+            .unwrap()
+            .is_empty()
+    );
     shard.put("a", 1, SIZE);
     shard.is_stopping = true;
     assert_eq!(shard.back_up(&bench).await.read / SIZE, 1);
@@ -221,7 +228,7 @@ async fn data_lost_from_the_repository_is_read_again() {
     shard.back_up(&bench).await;
     for lost in ["restic/data", "restic"] {
         fs::remove_dir_all(bench.dir.path().join(lost)).unwrap();
-        bench.other().mend(LONG).await.unwrap();
+        bench.other().find_repository_damage(LONG).await.unwrap();
         assert_eq!(shard.back_up(&bench).await.read / SIZE, 2, "{lost}");
     }
     fs::remove_file(bench.dir.path().join("restic/config")).unwrap();

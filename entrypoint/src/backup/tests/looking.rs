@@ -7,7 +7,7 @@ use planner::records::backup::BackupPlan;
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
-use crate::backup::catalog::{BackupCatalog, Reader};
+use crate::backup::catalog::{BackupCatalog, CatalogSource};
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
 
@@ -25,10 +25,10 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
         bench.backup_store.create(&plan).await.unwrap(),
         Created::Ours
     );
-    let reader = Reader {
+    let reader = CatalogSource {
         backup_store: &bench.backup_store,
-        ours: &"store".into(),
-        running: "1.19.0",
+        store_id: &"store".into(),
+        qdrant_version: "1.19.0",
     };
     let begun = Instant::now();
     let mut catalog = BackupCatalog::default();
@@ -37,21 +37,21 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     // Without expiry, one failed read would block scheduled backups forever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.taken(), Observed::Unknown(_)));
-    let first = catalog.unread_since().unwrap();
+    assert!(matches!(catalog.scheduled_backups(), Observed::Unknown(_)));
+    let first = catalog.unreadable_since().unwrap();
     assert!(first >= begun);
     assert!(catalog.is_fresh(first));
     assert!(!catalog.is_fresh(first + LATER));
 
-    // After a second failed read, `unread_since` still reports the time of the first failure.
+    // After a second failed read, `unreadable_since` still reports the time of the first failure.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
-    assert_eq!(catalog.unread_since(), Some(first));
+    assert_eq!(catalog.unreadable_since(), Some(first));
 
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.taken(), Observed::Known(_)));
-    assert_eq!(catalog.seen().len(), 1);
-    assert_eq!(catalog.unread_since(), None);
+    assert!(matches!(catalog.scheduled_backups(), Observed::Known(_)));
+    assert_eq!(catalog.backups().len(), 1);
+    assert_eq!(catalog.unreadable_since(), None);
     assert!(catalog.is_fresh(first + 100 * LATER));
     catalog.invalidate();
     assert!(!catalog.is_fresh(first));

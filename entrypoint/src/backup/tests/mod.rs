@@ -95,11 +95,11 @@ impl Bench {
     /// Waits until no store operation is past its timeout.
     pub(crate) async fn until_free(&self) {
         let end = Instant::now() + LONG;
-        while !self.backup_store.stuck().is_empty() {
+        while !self.backup_store.hung_calls().is_empty() {
             assert!(
                 Instant::now() < end,
                 "stuck: {:?}",
-                self.backup_store.stuck()
+                self.backup_store.hung_calls()
             );
             tokio::task::yield_now().await;
         }

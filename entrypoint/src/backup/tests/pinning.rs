@@ -6,10 +6,10 @@ use planner::records::backup::layout::BackupEntry;
 
 use super::sample::{self, SET, backup};
 use super::{Bench, LONG, bench};
-use crate::backup::pin::{Wish, pinned, unpinned};
+use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
 
-fn pin_request() -> Wish {
-    Wish {
+fn pin_request() -> NewPin {
+    NewPin {
         backup: backup(SET),
         owner: "on call".to_owned(),
         reason: "before a migration".to_owned(),
@@ -36,8 +36,10 @@ fn assert_fails_with(done: anyhow::Result<String>, what: &str) {
 async fn backup_is_pinned_and_unpinned_only_once() {
     let bench = bench_with_backup().await;
     let (backup_store, ours) = (&bench.backup_store, "store".into());
-    let _ = pinned(backup_store, &ours, &pin_request()).await.unwrap();
-    let RecordRead::Good(pin) = backup_store
+    let _ = pin_backup(backup_store, &ours, &pin_request())
+        .await
+        .unwrap();
+    let RecordRead::Valid(pin) = backup_store
         .read::<Pin>(backup(SET), BackupEntry::Pin)
         .await
     else {
@@ -47,16 +49,18 @@ async fn backup_is_pinned_and_unpinned_only_once() {
         (pin.by.as_str(), pin.why.as_str()),
         ("on call", "before a migration")
     );
-    let other = Wish {
+    let other = NewPin {
         owner: "other".to_owned(),
         ..pin_request()
     };
-    assert_fails_with(pinned(backup_store, &ours, &other).await, "by on call");
-    let line = unpinned(backup_store, &ours, backup(SET)).await.unwrap();
+    assert_fails_with(pin_backup(backup_store, &ours, &other).await, "by on call");
+    let line = unpin_backup(backup_store, &ours, backup(SET))
+        .await
+        .unwrap();
     assert!(line.contains("before a migration"), "{line}");
     assert!(!bench.path("pin.json").exists());
     assert_fails_with(
-        unpinned(backup_store, &ours, backup(SET)).await,
+        unpin_backup(backup_store, &ours, backup(SET)).await,
         "is not pinned",
     );
 }
@@ -65,26 +69,26 @@ async fn backup_is_pinned_and_unpinned_only_once() {
 async fn foreign_missing_or_tombstoned_backup_cannot_be_pinned() {
     let bench = bench_with_backup().await;
     let (backup_store, ours) = (&bench.backup_store, "store".into());
-    let nameless = Wish {
+    let nameless = NewPin {
         owner: " ".to_owned(),
         ..pin_request()
     };
-    assert_fails_with(pinned(backup_store, &ours, &nameless).await, "owner");
-    let gone = Wish {
+    assert_fails_with(pin_backup(backup_store, &ours, &nameless).await, "owner");
+    let gone = NewPin {
         backup: backup("20260228T093000Z"),
         ..pin_request()
     };
     assert_fails_with(
-        pinned(backup_store, &ours, &gone).await,
+        pin_backup(backup_store, &ours, &gone).await,
         "there is no backup",
     );
     assert_fails_with(
-        pinned(backup_store, &"other".into(), &pin_request()).await,
+        pin_backup(backup_store, &"other".into(), &pin_request()).await,
         "not a valid backup of this cluster",
     );
     let _ = backup_store.create(&sample::tombstone()).await.unwrap();
     assert_fails_with(
-        pinned(backup_store, &ours, &pin_request()).await,
+        pin_backup(backup_store, &ours, &pin_request()).await,
         "being deleted",
     );
     assert!(!bench.path("pin.json").exists());
@@ -95,7 +99,7 @@ async fn pin_from_a_newer_version_is_not_removed() {
     let bench = bench_with_backup().await;
     bench.lay("pin.json", br#"{"format":3}"#);
     assert_fails_with(
-        unpinned(&bench.backup_store, &"store".into(), backup(SET)).await,
+        unpin_backup(&bench.backup_store, &"store".into(), backup(SET)).await,
         "this version reads",
     );
     assert!(bench.path("pin.json").exists());

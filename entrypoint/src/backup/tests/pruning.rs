@@ -9,7 +9,7 @@ use planner::records::backup::{BackupManifest, BackupPlan};
 
 use super::sample::{self, backup, now};
 use super::{Bench, LONG, bench};
-use crate::backup::catalog::{BackupCatalog, Reader};
+use crate::backup::catalog::{BackupCatalog, CatalogSource};
 use crate::backup::prune::Pruner;
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
@@ -21,12 +21,12 @@ const NEW: &str = "20260228T091500Z";
 fn settings() -> RetentionSettings {
     RetentionSettings {
         interval: Interval::default(),
-        all_for: Duration::ZERO,
+        keep_all_for: Duration::ZERO,
         hourly: 1,
         daily: 1,
         monthly: 1,
-        floor: 1,
-        per_round: 4,
+        min_kept_while_failing: 1,
+        max_deletions_per_pass: 4,
         unfinished_after: Duration::ZERO,
     }
 }
@@ -64,10 +64,10 @@ async fn made(bench: &Bench, id: &str) {
 }
 
 async fn reload(bench: &Bench, catalog: &mut BackupCatalog) {
-    let reader = Reader {
+    let reader = CatalogSource {
         backup_store: &bench.backup_store,
-        ours: &"store".into(),
-        running: "1.19.0",
+        store_id: &"store".into(),
+        qdrant_version: "1.19.0",
     };
     catalog.reload(reader).await.unwrap();
 }
@@ -150,8 +150,8 @@ async fn aborted_backup_keeps_its_scheduled_time_reserved() {
     assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(of(&bench, NEW), ["tombstone.json"]);
     reload(&bench, &mut catalog).await;
-    let taken = catalog.taken();
-    assert!(taken.known().unwrap().given_up.contains(&backup(NEW)));
+    let taken = catalog.scheduled_backups();
+    assert!(taken.known().unwrap().abandoned.contains(&backup(NEW)));
     assert!(!of(&bench, OLD).is_empty());
 }
 
@@ -232,12 +232,12 @@ async fn leftovers_in_a_kept_backup_are_eventually_removed() {
     for id in [OLD, NEW] {
         made(&bench, id).await;
     }
-    let pin = crate::backup::pin::Wish {
+    let pin = crate::backup::pin::NewPin {
         backup: backup(OLD),
         owner: "somebody".to_owned(),
         reason: "a test".to_owned(),
     };
-    crate::backup::pin::pinned(&bench.backup_store, &"store".into(), &pin)
+    crate::backup::pin::pin_backup(&bench.backup_store, &"store".into(), &pin)
         .await
         .unwrap();
     let before = bench.files();

@@ -27,7 +27,7 @@ async fn record_is_created_at_its_path_and_read_back() {
         bench.backup_store.create(&plan).await.unwrap(),
         Created::Ours
     );
-    assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Good(plan));
+    assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Valid(plan));
     assert_eq!(bench.files(), [format!("sets/{SET}/plan.json")]);
     let part = sample::part(2, 1000);
     assert_eq!(
@@ -38,7 +38,7 @@ async fn record_is_created_at_its_path_and_read_back() {
         backup(SET),
         BackupEntry::of("parts/c000-s2-1.json").unwrap(),
     );
-    assert_eq!(read.await, RecordRead::Good(part));
+    assert_eq!(read.await, RecordRead::Valid(part));
 }
 
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn first_write_wins_and_repeating_it_succeeds() {
         Created::Ours
     );
     assert_eq!(other.create(&ours).await.unwrap(), Created::Ours);
-    assert_eq!(plan_of(&other).await, RecordRead::Good(ours));
+    assert_eq!(plan_of(&other).await, RecordRead::Valid(ours));
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn exactly_one_of_many_controllers_creates_the_plan() {
     assert_eq!(exists.count(), 7);
     assert_eq!(
         plan_of(&bench.backup_store).await,
-        RecordRead::Good(plan.clone())
+        RecordRead::Valid(plan.clone())
     );
     assert_eq!(bench.files(), [format!("sets/{SET}/plan.json")]);
 }
@@ -99,7 +99,7 @@ async fn plan_may_exceed_the_size_limit_of_small_values() {
         bench.backup_store.create(&plan).await.unwrap(),
         Created::Ours
     );
-    assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Good(plan));
+    assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Valid(plan));
 }
 
 #[tokio::test]
@@ -107,7 +107,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
     let bench = bench(LONG);
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Absent);
     bench.lay("plan.json", b"{\"format\": 1, \"set\":");
-    let RecordRead::Refused(refusal) = plan_of(&bench.backup_store).await else {
+    let RecordRead::Invalid(refusal) = plan_of(&bench.backup_store).await else {
         panic!("not refused");
     };
     assert_eq!(refusal.fault, Wrong::Truncated);
@@ -120,9 +120,9 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
         .backup_store
         .read(backup(SET), BackupEntry::Manifest)
         .await;
-    assert!(matches!(read, RecordRead::Refused(_)), "{read:?}");
+    assert!(matches!(read, RecordRead::Invalid(_)), "{read:?}");
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    let RecordRead::Unread(why) = plan_of(&bench.backup_store).await else {
+    let RecordRead::Unreadable(why) = plan_of(&bench.backup_store).await else {
         panic!("not unread");
     };
     assert!(
@@ -131,7 +131,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
     );
     fs::create_dir(bench.path("pin.json")).unwrap();
     let read: RecordRead<Pin> = bench.backup_store.read(backup(SET), BackupEntry::Pin).await;
-    assert!(matches!(&read, RecordRead::Unread(_)), "{read:?}");
+    assert!(matches!(&read, RecordRead::Unreadable(_)), "{read:?}");
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn oversized_record_is_refused_without_being_read() {
         .write(true)
         .open(bench.path("plan.json"));
     file.unwrap().set_len(MAX_RECORD as u64 + 1).unwrap();
-    let RecordRead::Refused(refusal) = plan_of(&bench.backup_store).await else {
+    let RecordRead::Invalid(refusal) = plan_of(&bench.backup_store).await else {
         panic!("not refused");
     };
     assert_eq!(refusal.fault, Wrong::TooLarge(MAX_RECORD as u64 + 1));
@@ -169,17 +169,17 @@ async fn invalid_record_is_not_written() {
         .await
         .unwrap_err();
     assert!(
-        matches!(error, BackupStoreError::Unbelievable(_)),
+        matches!(error, BackupStoreError::InvalidRecord(_)),
         "{error:?}"
     );
     let mut plan = sample::plan(2);
     plan.collections[1].index = plan.collections[0].index;
     let error = bench.backup_store.create(&plan).await.unwrap_err();
     assert!(
-        matches!(error, BackupStoreError::Unbelievable(_)),
+        matches!(error, BackupStoreError::InvalidRecord(_)),
         "{error:?}"
     );
-    assert!(!error.is_unclear());
+    assert!(!error.may_have_succeeded());
     assert_eq!(bench.files(), [""; 0]);
 }
 
@@ -195,7 +195,7 @@ async fn full_or_read_only_store_writes_nothing() {
         let BackupStoreError::Store(store) = &error else {
             panic!("{error:?}");
         };
-        assert!(store.is_full() && !error.is_unclear(), "{error:?}");
+        assert!(store.is_full() && !error.may_have_succeeded(), "{error:?}");
         assert_eq!(bench.files(), [""; 0]);
     }
     bench.store.set_read_only(true);
@@ -229,7 +229,7 @@ async fn ambiguous_write_is_resolved_by_reading_back() {
         .inject(Op::Publish, Fault::LandsLate(gate.clone()));
     let pin = sample::pin("me");
     let error = bench.backup_store.create(&pin).await.unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     gate.open();
     gate.wait_for_passage();
     assert_eq!(
@@ -246,7 +246,7 @@ async fn ambiguous_write_is_resolved_by_reading_back() {
         bench.store.inject(op, fault);
         let part = sample::part(u32::from(op == Op::Read), 1000);
         let error = bench.backup_store.create(&part).await.unwrap_err();
-        assert!(error.is_unclear(), "{error:?}");
+        assert!(error.may_have_succeeded(), "{error:?}");
         assert_eq!(
             bench.backup_store.create(&part).await.unwrap(),
             Created::Ours
@@ -259,7 +259,7 @@ async fn other_calls_fail_fast_while_one_hangs() {
     let bench = bench(SHORT);
     let gate = Gate::default();
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
-    let RecordRead::Unread(why) = plan_of(&bench.backup_store).await else {
+    let RecordRead::Unreadable(why) = plan_of(&bench.backup_store).await else {
         panic!("read");
     };
     assert!(why.contains("timed out after"), "{why}");
@@ -279,9 +279,9 @@ async fn other_calls_fail_fast_while_one_hangs() {
             .create(&sample::pin("me"))
             .await
             .unwrap_err();
-        assert!(!error.is_unclear(), "{error:?}");
+        assert!(!error.may_have_succeeded(), "{error:?}");
     }
-    let stuck = bench.backup_store.stuck();
+    let stuck = bench.backup_store.hung_calls();
     assert_eq!(stuck.len(), 1);
     assert_eq!(stuck[0].path, format!("sets/{SET}/plan.json"));
     gate.open();
@@ -297,7 +297,7 @@ async fn hung_create_has_an_unknown_outcome_and_can_be_retried() {
     bench.store.inject(Op::Publish, Fault::Hang(gate.clone()));
     let pin = sample::pin("me");
     let error = bench.backup_store.create(&pin).await.unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     gate.open();
     bench.until_free().await;
     assert_eq!(
@@ -323,7 +323,7 @@ async fn panic_in_the_store_is_an_error_and_the_thread_survives() {
             .create(&part)
             .await
             .unwrap_err()
-            .is_unclear()
+            .may_have_succeeded()
     );
     assert_eq!(
         bench.backup_store.create(&part).await.unwrap(),
@@ -332,7 +332,7 @@ async fn panic_in_the_store_is_an_error_and_the_thread_survives() {
     bench.store.inject(Op::Read, Fault::Panic);
     let place = BackupEntry::of("parts/c000-s0-1.json").unwrap();
     let read: RecordRead<PartRecord> = bench.backup_store.read(backup(SET), place).await;
-    assert!(matches!(read, RecordRead::Unread(_)), "{read:?}");
+    assert!(matches!(read, RecordRead::Unreadable(_)), "{read:?}");
 }
 
 /// Clones of a backup store share one I/O thread, so their calls never overlap.

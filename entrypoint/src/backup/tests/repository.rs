@@ -17,7 +17,7 @@ use crate::backup::archive::tests::small;
 use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::file::StoredShard;
 use crate::config::Config;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::store::testing::Fault;
 use crate::store::{DirectoryStore, Op};
 
@@ -51,7 +51,7 @@ pub(crate) async fn read(
         return Ok(None);
     };
     let mut content = Vec::new();
-    while let Some(piece) = reader.piece().await? {
+    while let Some(piece) = reader.next_bytes().await? {
         content.extend_from_slice(&piece);
     }
     Ok(Some(content))
@@ -84,9 +84,13 @@ async fn backup_has_one_restic_snapshot_until_it_is_forgotten() {
     let manifest = manifest(&kept);
     let settings = ClusterSettings {
         quotas: Some(serde_json::json!({"enabled": true})),
-        copies: [("c".into(), [(ShardId(1), 4)].into())].into(),
+        replicas: [("c".into(), [(ShardId(1), 4)].into())].into(),
     };
-    bench.backup_store.keep(&manifest, &settings).await.unwrap();
+    bench
+        .backup_store
+        .create_restic_snapshot(&manifest, &settings)
+        .await
+        .unwrap();
     assert_eq!(bench.other().settings(&manifest).await.unwrap(), settings);
     assert_eq!(snapshots(&bench), 1);
     bench.other().forget(backup(SET)).await.unwrap();
@@ -94,7 +98,13 @@ async fn backup_has_one_restic_snapshot_until_it_is_forgotten() {
     // No restic snapshot is created if the manifest refers to missing data.
     let mut lacking = manifest;
     lacking.collections[0].files[0].tree = Some(Sha256([1; 32]));
-    assert!(bench.backup_store.keep(&lacking, &settings).await.is_err());
+    assert!(
+        bench
+            .backup_store
+            .create_restic_snapshot(&lacking, &settings)
+            .await
+            .is_err()
+    );
     assert_eq!(snapshots(&bench), 0);
 }
 
@@ -104,7 +114,7 @@ async fn reading_does_not_create_a_repository() {
     bench.backup_store.forget(backup(SET)).await.unwrap();
     bench
         .backup_store
-        .keep(&sample::manifest(), &ClusterSettings::default())
+        .create_restic_snapshot(&sample::manifest(), &ClusterSettings::default())
         .await
         .unwrap();
     let mut file = sample::manifest().collections[0].files[0].clone();
@@ -126,12 +136,16 @@ async fn invalid_archive_or_failed_write_is_an_error_and_can_be_retried() {
 #[tokio::test]
 async fn wrong_password_is_reported_and_changes_nothing() {
     let bench = bench(LONG);
-    bench.backup_store.mend(LONG).await.unwrap();
+    bench
+        .backup_store
+        .find_repository_damage(LONG)
+        .await
+        .unwrap();
     let before = bench.files();
     let env = BTreeMap::from([("ENTRYPOINT_BACKUP_PASSWORD", "another")]);
     let store = Arc::new(DirectoryStore::new(bench.dir.path()));
     let other = BackupStore::of(&Config::from_env(&env).unwrap(), store);
-    let why = chain(&other.mend(LONG).await.unwrap_err());
+    let why = error_chain(&other.find_repository_damage(LONG).await.unwrap_err());
     assert!(
         why.contains("set the password that it is encrypted with"),
         "{why}"
@@ -153,11 +167,15 @@ async fn the_previous_password_works_until_a_task_without_it_prepares_a_backup()
     let previous = ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", crate::backup::OPEN);
     // Use a very long timeout, because scrypt is slow in a debug build.
     task(&[new, previous]).lost_files(30 * LONG).await.unwrap();
-    bench.other().mend(LONG).await.unwrap();
+    bench.other().find_repository_damage(LONG).await.unwrap();
     let changed = task(&[new]);
     changed.lost_files(30 * LONG).await.unwrap();
     assert_eq!(take(&changed, &small(10)).await.unwrap().size, kept.size);
-    let refused = bench.other().mend(30 * LONG).await.unwrap_err();
+    let refused = bench
+        .other()
+        .find_repository_damage(30 * LONG)
+        .await
+        .unwrap_err();
     assert!(refused.is_wrong_password(), "{refused}");
 }
 
@@ -172,7 +190,11 @@ async fn the_new_password_is_added_without_a_backup_once_there_is_a_repository()
     let leader = BackupStore::of(&Config::from_env(&env).unwrap(), store.clone());
     leader.add_password().await.unwrap();
     assert!(!bench.dir.path().join("restic/config").exists());
-    bench.backup_store.mend(LONG).await.unwrap();
+    bench
+        .backup_store
+        .find_repository_damage(LONG)
+        .await
+        .unwrap();
     leader.add_password().await.unwrap();
     let changed = BackupStore::new(store, LONG, "new");
     changed.lost_files(30 * LONG).await.unwrap();
@@ -186,7 +208,11 @@ async fn all_tasks_keep_the_same_lock_and_restore_it() {
         files.retain(|path| path.starts_with("restic/locks/"));
         files
     };
-    bench.backup_store.mend(LONG).await.unwrap();
+    bench
+        .backup_store
+        .find_repository_damage(LONG)
+        .await
+        .unwrap();
     let lock = bench.dir.path().join(&locks()[0]);
     let content = fs::read(&lock).unwrap();
     fs::remove_file(&lock).unwrap();

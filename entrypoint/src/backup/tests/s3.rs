@@ -32,7 +32,7 @@ async fn backup_round_trips_through_s3() {
     assert_eq!(theirs, Created::Exists(serde_json::to_vec(&plan).unwrap()));
     assert_eq!(
         backup_store.read(backup(SET), BackupEntry::Plan).await,
-        RecordRead::Good(plan)
+        RecordRead::Valid(plan)
     );
     assert_eq!(
         backup_store
@@ -61,8 +61,8 @@ async fn backup_round_trips_through_s3() {
         .unwrap_err();
     assert!(matches!(error, FileError::Refused { .. }), "{error:?}");
     let inside = backup_store.entries(backup(SET)).await.unwrap();
-    assert_eq!((inside.ours.len(), inside.foreign.len()), (2, 0));
-    for (entry, _) in inside.ours {
+    assert_eq!((inside.own_files.len(), inside.foreign.len()), (2, 0));
+    for (entry, _) in inside.own_files {
         assert!(backup_store.remove(backup(SET), entry).await.unwrap());
     }
     assert!(backup_store.backups().await.unwrap().is_empty());

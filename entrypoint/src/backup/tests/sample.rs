@@ -8,8 +8,8 @@ use planner::records::backup::ids::{BackupId, CollectionIndex, Sha256};
 use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{
     BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CheckedFile,
-    CollectionDescription, CollectionEntry, FORMAT, FileEntry, Holder, PartOutcome, PartRecord,
-    Pin, PlannedCollection, PointCount, Sharding, StoredFile, Tombstone, VerificationLevel,
+    CollectionDescription, CollectionEntry, FORMAT, FileEntry, PartOutcome, PartRecord, Pin,
+    PlannedCollection, PointCount, Sharding, SourceNode, StoredFile, Tombstone, VerificationLevel,
     VerificationRecord,
 };
 use planner::time::Utc;
@@ -47,8 +47,8 @@ fn generation() -> GenerationId {
     }
 }
 
-fn holder() -> Holder {
-    Holder {
+fn holder() -> SourceNode {
+    SourceNode {
         peer: PEER,
         task: TaskId("task-1".to_owned()),
     }
@@ -60,9 +60,9 @@ fn description(shards: u32) -> CollectionDescription {
         indexes: BTreeMap::new(),
         aliases: BTreeSet::new(),
         sharding: Sharding::Auto,
-        keys: BTreeMap::new(),
+        shard_keys: BTreeMap::new(),
         shards,
-        copies: 1,
+        replicas: 1,
     }
 }
 
@@ -78,13 +78,13 @@ pub(crate) fn plan(collections: u32) -> BackupPlan {
     BackupPlan {
         format: FORMAT,
         backup: backup(SET),
-        origin: BackupOrigin::Clock,
-        asked: None,
+        origin: BackupOrigin::Scheduled,
+        requester: None,
         scope: BackupScope::All,
         source: source(),
         planned: now(),
         collections: collections.collect(),
-        deleted: BTreeMap::new(),
+        deleted_collections: BTreeMap::new(),
     }
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn part(shard: u32, bytes: u64) -> PartRecord {
         collection: "collection-0000".into(),
         shard: ShardId(shard),
         holder: holder(),
-        outcome: PartOutcome::Taken(StoredFile {
+        outcome: PartOutcome::Stored(StoredFile {
             bytes,
             sha256: Some(Sha256([7; 32])),
             tree: None,
@@ -119,8 +119,8 @@ pub(crate) fn part(shard: u32, bytes: u64) -> PartRecord {
             state_after: "Active".to_owned(),
             started: now(),
             ended: now(),
-            before: COUNT,
-            after: COUNT,
+            points_before: COUNT,
+            points_after: COUNT,
             samples: None,
         }),
     }
@@ -137,14 +137,14 @@ pub(crate) fn manifest() -> BackupManifest {
         task: holder().task,
         started: now(),
         ended: now(),
-        before: COUNT,
-        after: COUNT,
+        points_before: COUNT,
+        points_after: COUNT,
     };
     BackupManifest {
         format: FORMAT,
         backup: backup(SET),
-        origin: BackupOrigin::Clock,
-        asked: None,
+        origin: BackupOrigin::Scheduled,
+        requester: None,
         scope: BackupScope::All,
         source: source(),
         started: now(),
@@ -160,7 +160,7 @@ pub(crate) fn manifest() -> BackupManifest {
             description: Some(description(2)),
             files: vec![file],
         }],
-        deleted: BTreeMap::new(),
+        deleted_collections: BTreeMap::new(),
     }
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn verification(level: VerificationLevel, time: Utc) -> VerificationR
         checked: vec![CheckedFile {
             index: CollectionIndex(0),
             shard: ShardId(0),
-            wrong: None,
+            corruption: None,
         }],
     }
 }

@@ -28,14 +28,14 @@ fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationSchedul
         ..leader()
     }));
     let settings = Settings {
-        kept: RetentionSettings {
+        retention: RetentionSettings {
             interval: Interval::new(Duration::from_secs(1)).unwrap(),
             ..RetentionSettings::default()
         },
         task: "task-1".into(),
         repository: true,
         storage: bench.dir.path().to_owned(),
-        stop_leaves: LONG,
+        final_backup_time: LONG,
     };
     let store = || bench.backup_store.clone();
     let backups = BackupScheduler::new(
@@ -56,7 +56,7 @@ async fn without_progress(job: &mut impl LeaderJob) -> Vec<String> {
     job.step().await;
     let due = job.due();
     let all = due.iter().map(|due| due.at("test", Instant::now()));
-    let waiting = all.filter(|due| due.idle.is_none());
+    let waiting = all.filter(|due| due.idle_for.is_none());
     waiting.map(|due| due.work.to_owned()).collect()
 }
 

@@ -1,12 +1,12 @@
 use super::*;
 
-fn reads<T: Value + PartialEq + std::fmt::Debug>(text: &str, value: T) {
+fn reads<T: VariableType + PartialEq + std::fmt::Debug>(text: &str, value: T) {
     assert_eq!(T::parse(text).as_ref().unwrap(), &value, "{text}");
     let shown = value.show().unwrap();
     assert_eq!(T::parse(&shown).unwrap(), value, "{text} shown as {shown}");
 }
 
-fn refuses<T: Value + std::fmt::Debug>(texts: &[&str]) {
+fn refuses<T: VariableType + std::fmt::Debug>(texts: &[&str]) {
     for text in texts {
         let answer = T::parse(text);
         assert!(answer.is_err(), "{text:?} was read as {answer:?}");
@@ -20,7 +20,7 @@ fn numbers_and_ports() {
     refuses::<u32>(&["", "0", "-1", "+1", "1.5", "6.", ".0", "six", "4294967296"]);
     reads("off", MinReplicationFactor::Off);
     reads("Off", MinReplicationFactor::Off);
-    reads("2", MinReplicationFactor::Wanted(2));
+    reads("2", MinReplicationFactor::Desired(2));
     refuses::<MinReplicationFactor>(&["", "0", "none"]);
     reads("off", Period::Off);
     reads("90s", Period::Every(Duration::from_secs(90)));
@@ -145,7 +145,10 @@ fn surrounding_quotes_and_spaces_are_stripped() {
     );
     assert!(read::<u32>("\"6'").is_err() && read::<u32>("\"\"").is_err());
     // Quotes and spaces are preserved where they may be part of the value.
-    assert_eq!(read::<Word>("'a'").unwrap(), Word::new("'a'").unwrap());
+    assert_eq!(
+        read::<AsciiWord>("'a'").unwrap(),
+        AsciiWord::new("'a'").unwrap()
+    );
     assert_eq!(read::<PathBuf>("/a ").unwrap(), PathBuf::from("/a "));
 }
 

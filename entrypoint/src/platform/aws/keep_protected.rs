@@ -8,12 +8,12 @@
 use std::time::Duration;
 
 use planner::records::Protection;
-use planner::shutdown::protection::WantedProtection;
+use planner::shutdown::protection::DesiredProtection;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::protection::{Asks, ProtectionError};
+use super::protection::{ProtectionApi, ProtectionError};
 use crate::events;
 
 /// The delay after the first failed request. It doubles with each further failure.
@@ -31,7 +31,7 @@ const MARGIN: Duration = Duration::from_secs(10);
 /// The reconcile loop's handle to the background worker that maintains task protection.
 #[derive(Debug)]
 pub(crate) struct ProtectionKeeper {
-    desired: watch::Sender<Option<WantedProtection>>,
+    desired: watch::Sender<Option<DesiredProtection>>,
     state: watch::Receiver<ProtectionState>,
     _work: AbortOnDropHandle<()>,
 }
@@ -57,7 +57,7 @@ impl ProtectionState {
         if self.blocked >= FAILURE_THRESHOLD {
             Protection::Blocked
         } else if self.holds(now) {
-            Protection::Held
+            Protection::Active
         } else if self.refusals > 0 {
             Protection::Refused
         } else {
@@ -84,14 +84,14 @@ impl ProtectionState {
 
 impl ProtectionKeeper {
     /// Spawns the worker, which requests protection for `minutes` at a time. Requires a tokio runtime.
-    pub(crate) fn start(endpoint: impl Asks, minutes: u32) -> Self {
+    pub(crate) fn start(endpoint: impl ProtectionApi, minutes: u32) -> Self {
         let (desired, desired_rx) = watch::channel(None);
         let (state_tx, state) = watch::channel(ProtectionState::default());
         let work = Worker {
             endpoint,
             minutes,
             length: Duration::from_secs(60) * minutes,
-            asked: None,
+            requested: None,
             desired_rx,
             state: state_tx,
         };
@@ -103,9 +103,9 @@ impl ProtectionKeeper {
     }
 
     /// Sets the desired protection state. The worker wakes up only if the state has changed.
-    pub(crate) fn set_desired(&self, wish: WantedProtection) {
+    pub(crate) fn set_desired(&self, decision: DesiredProtection) {
         self.desired.send_if_modified(|old| {
-            let new = Some(wish);
+            let new = Some(decision);
             std::mem::replace(old, new) != new
         });
     }
@@ -136,16 +136,16 @@ struct Worker<E> {
     /// The duration of protection that each request asks for: `minutes` as a `Duration`.
     length: Duration,
     /// The time of the last protection request that ECS may have applied, including one that got no response.
-    asked: Option<Instant>,
-    desired_rx: watch::Receiver<Option<WantedProtection>>,
+    requested: Option<Instant>,
+    desired_rx: watch::Receiver<Option<DesiredProtection>>,
     state: watch::Sender<ProtectionState>,
 }
 
-impl<E: Asks> Worker<E> {
+impl<E: ProtectionApi> Worker<E> {
     async fn run(mut self) {
         loop {
-            let wish = *self.desired_rx.borrow_and_update();
-            let pause = self.reconcile(wish).await;
+            let decision = *self.desired_rx.borrow_and_update();
+            let pause = self.reconcile(decision).await;
             if !self.wait(pause).await {
                 return;
             }
@@ -153,20 +153,20 @@ impl<E: Asks> Worker<E> {
     }
 
     /// Acquires, renews or releases protection as needed. Returns the delay until the next renewal or retry, if any.
-    async fn reconcile(&mut self, wish: Option<WantedProtection>) -> Option<Duration> {
-        let wish = wish?;
-        let done = match wish {
-            WantedProtection::Protect(_) => self.protect(wish).await,
+    async fn reconcile(&mut self, decision: Option<DesiredProtection>) -> Option<Duration> {
+        let decision = decision?;
+        let done = match decision {
+            DesiredProtection::Protect(_) => self.protect(decision).await,
             // Protection was never granted or has expired, so there is nothing to release.
-            WantedProtection::Free(_) if !self.may_be_protected() => {
+            DesiredProtection::Unprotect(_) if !self.may_be_protected() => {
                 self.state.send_replace(ProtectionState::default());
                 Ok(())
             }
-            WantedProtection::Free(_) => self.release(wish).await,
+            DesiredProtection::Unprotect(_) => self.release(decision).await,
         };
-        match (done, wish) {
-            (Ok(()), WantedProtection::Protect(_)) => Some(self.length / 3),
-            (Ok(()), WantedProtection::Free(_)) => None,
+        match (done, decision) {
+            (Ok(()), DesiredProtection::Protect(_)) => Some(self.length / 3),
+            (Ok(()), DesiredProtection::Unprotect(_)) => None,
             (Err(error), _) => {
                 tracing::warn!(
                     event = events::PROTECTION_REFUSED,
@@ -206,35 +206,35 @@ impl<E: Asks> Worker<E> {
         }
     }
 
-    async fn protect(&mut self, wish: WantedProtection) -> Result<(), ProtectionError> {
-        let asked = Instant::now();
+    async fn protect(&mut self, decision: DesiredProtection) -> Result<(), ProtectionError> {
+        let requested = Instant::now();
         let answer = self.endpoint.protect(self.minutes).await;
         if !matches!(answer, Err(ProtectionError::Refused { .. })) {
-            self.asked = Some(asked);
+            self.requested = Some(requested);
         }
         answer?;
-        let was_protected = self.state.borrow().holds(asked);
-        let until = asked + self.length.saturating_sub(MARGIN);
+        let was_protected = self.state.borrow().holds(requested);
+        let until = requested + self.length.saturating_sub(MARGIN);
         self.state.send_modify(|state| state.confirmed(Some(until)));
         if !was_protected {
             let minutes = self.minutes;
-            tracing::info!(event = events::PROTECTION_HELD, minutes, "{wish}");
+            tracing::info!(event = events::PROTECTION_HELD, minutes, "{decision}");
         }
         Ok(())
     }
 
-    async fn release(&mut self, wish: WantedProtection) -> Result<(), ProtectionError> {
+    async fn release(&mut self, decision: DesiredProtection) -> Result<(), ProtectionError> {
         self.endpoint.release().await?;
-        self.asked = None;
+        self.requested = None;
         self.state.send_modify(|state| state.confirmed(None));
-        tracing::info!(event = events::PROTECTION_OFF, "{wish}");
+        tracing::info!(event = events::PROTECTION_OFF, "{decision}");
         Ok(())
     }
 
     /// Whether ECS may still consider this task protected.
     fn may_be_protected(&self) -> bool {
-        self.asked
-            .is_some_and(|asked| Instant::now() < asked + self.length)
+        self.requested
+            .is_some_and(|requested| Instant::now() < requested + self.length)
     }
 
     fn backoff(&self) -> Duration {

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use super::*;
 
-const PROTECT: WantedProtection = WantedProtection::Protect(ProtectionReason::Peer);
-const FREE: WantedProtection = WantedProtection::Free(NoProtectionReason::Drained);
+const PROTECT: DesiredProtection = DesiredProtection::Protect(ProtectionReason::Peer);
+const FREE: DesiredProtection = DesiredProtection::Unprotect(NoProtectionReason::Drained);
 /// A wait that is long enough to cover any retry backoff.
 const BACKOFF: Duration = MAX_BACKOFF;
 
@@ -41,7 +41,7 @@ impl Script {
     }
 }
 
-impl Asks for Script {
+impl ProtectionApi for Script {
     async fn protect(&self, _minutes: u32) -> Answer {
         self.ask(true).unwrap_or(Ok(()))
     }
@@ -76,7 +76,7 @@ fn minutes(count: u64) -> Duration {
 async fn no_request_is_sent_until_there_is_data_to_protect() {
     let (keeper, script) = keep([]);
     sleep(minutes(60)).await;
-    keeper.set_desired(WantedProtection::Free(NoProtectionReason::Empty));
+    keeper.set_desired(DesiredProtection::Unprotect(NoProtectionReason::Empty));
     sleep(minutes(60)).await;
     assert!(script.asked().is_empty());
     assert_eq!(keeper.protection(), Protection::Off);
@@ -87,7 +87,7 @@ async fn protection_is_renewed_at_a_third_of_its_duration_and_released_once() {
     let (keeper, script) = keep([]);
     keeper.set_desired(PROTECT);
     sleep(minutes(61)).await;
-    assert_eq!(keeper.protection(), Protection::Held);
+    assert_eq!(keeper.protection(), Protection::Active);
     assert_eq!(script.asked(), [true; 19]);
     keeper.set_desired(FREE);
     sleep(minutes(60)).await;
@@ -114,7 +114,7 @@ async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
     sleep(BACKOFF).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
-        (Protection::Held, None)
+        (Protection::Active, None)
     );
 }
 
@@ -126,7 +126,7 @@ async fn confirmed_protection_lasts_until_it_expires_by_our_clock() {
     assert!(script.asked().len() > 5, "renewal was retried");
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
-        (Protection::Held, None)
+        (Protection::Active, None)
     );
     sleep(Duration::from_secs(2)).await;
     assert_eq!(keeper.protection(), Protection::Refused);
@@ -179,12 +179,12 @@ async fn release_retries_stop_once_protection_has_expired() {
     sleep(minutes(5)).await;
     assert_eq!(
         keeper.protection(),
-        Protection::Held,
+        Protection::Active,
         "ECS may still hold it"
     );
     sleep(minutes(6)).await;
-    let asked = script.asked().len();
+    let requested = script.asked().len();
     sleep(minutes(60)).await;
-    assert_eq!(script.asked().len(), asked);
+    assert_eq!(script.asked().len(), requested);
     assert_eq!(keeper.protection(), Protection::Off);
 }

@@ -3,4 +3,4 @@
 pub(crate) mod keep_protected;
 pub(crate) mod protection;
 pub(crate) mod service_api;
-pub(crate) mod wanted_service;
+pub(crate) mod service_poller;

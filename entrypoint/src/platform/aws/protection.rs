@@ -13,7 +13,7 @@ use serde::Deserialize;
 use url::Url;
 
 use crate::config::Printable;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// The request timeout. It is short because the agent forwards the call to the ECS API, which may be throttled or
 /// unreachable.
@@ -86,7 +86,7 @@ struct CallError {
 }
 
 /// The task protection API, as a trait so that tests can script its responses.
-pub(crate) trait Asks: Send + Sync + 'static {
+pub(crate) trait ProtectionApi: Send + Sync + 'static {
     /// Requests protection for `minutes` from now.
     fn protect(&self, minutes: u32) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 
@@ -94,13 +94,13 @@ pub(crate) trait Asks: Send + Sync + 'static {
     fn release(&self) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 }
 
-impl Asks for Endpoint {
+impl ProtectionApi for Endpoint {
     async fn protect(&self, minutes: u32) -> Result<(), ProtectionError> {
-        self.ask(Some(minutes)).await
+        self.request(Some(minutes)).await
     }
 
     async fn release(&self) -> Result<(), ProtectionError> {
-        self.ask(None).await
+        self.request(None).await
     }
 }
 
@@ -113,26 +113,26 @@ impl Endpoint {
     }
 
     /// Enables protection for `minutes`, or disables it if `minutes` is `None`.
-    async fn ask(&self, minutes: Option<u32>) -> Result<(), ProtectionError> {
+    async fn request(&self, minutes: Option<u32>) -> Result<(), ProtectionError> {
         let body = match minutes {
             Some(minutes) => {
                 format!(r#"{{"ProtectionEnabled":true,"ExpiresInMinutes":{minutes}}}"#)
             }
             None => r#"{"ProtectionEnabled":false}"#.to_owned(),
         };
-        let asked = async {
+        let requested = async {
             let request = Request::put(&self.url).header(CONTENT_TYPE, "application/json");
             let request = request.body(Bytes::from(body)).map_err(Broken::Request)?;
             let answer = self.http.send(request, TIMEOUT).await?;
             Ok((answer.code(), answer.whole(MAX_RESPONSE_BYTES).await?))
         };
-        let (status, body) = asked.await.map_err(|error| self.unreachable(&error))?;
+        let (status, body) = requested.await.map_err(|error| self.unreachable(&error))?;
         let body = body.ok_or_else(|| unexpected(status, "the body is too large"))?;
         read(status, &body, minutes.is_some())
     }
 
     fn unreachable(&self, error: &Broken) -> ProtectionError {
-        let why = format!("{}: {}", self.url, chain(error));
+        let why = format!("{}: {}", self.url, error_chain(error));
         ProtectionError::Unreachable(Printable::new(&why).as_str().to_owned())
     }
 }

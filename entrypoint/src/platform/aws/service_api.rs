@@ -10,15 +10,15 @@ use axum::http::request::Builder;
 use axum::http::{HeaderMap, HeaderValue, Request};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use planner::ids::TaskId;
-use planner::records::{Deployments, WantedService};
+use planner::records::{Deployments, DesiredService};
 use qdrant_api::wire::{Broken, Connections, Wire};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::config::partition::endpoint;
-use crate::config::{Auto, Config, Printable, Secret, Word};
+use crate::config::{AsciiWord, Auto, Config, Printable, Secret};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::platform::identity::Identity;
 
 /// The timeout for one request, including a slow DNS lookup.
@@ -37,7 +37,7 @@ const CREDENTIALS_HOST: &str = "http://169.254.170.2";
 
 /// An ECS API client for this task's own service.
 #[derive(Clone, Debug)]
-pub(crate) struct Api {
+pub(crate) struct EcsApi {
     wire: Wire,
     source: Source,
     endpoint: String,
@@ -56,11 +56,11 @@ enum Source {
     /// A local credentials endpoint and its optional authorization token.
     Url(String, Option<Secret>),
     /// Static keys from the environment.
-    Fixed(Keys),
+    Fixed(AwsKeys),
 }
 
 #[derive(Clone, Debug)]
-struct Keys {
+struct AwsKeys {
     id: Secret,
     secret: Secret,
     token: Option<Secret>,
@@ -143,7 +143,7 @@ struct Refusal {
     message: Option<String>,
 }
 
-impl Api {
+impl EcsApi {
     /// Creates a client for this task's service. The error says which setting or metadata is missing.
     pub(crate) fn new(config: &Config, identity: &Identity) -> Result<Self, &'static str> {
         if config.ecs_api == Auto::Off {
@@ -156,7 +156,7 @@ impl Api {
             .unwrap_or_default();
         // Prefer the region in the task ARN, because AWS_REGION may be set to the bucket's region.
         let of_task = arn.get(3).copied().filter(|region| !region.is_empty());
-        let configured = config.aws.region.as_ref().map(Word::as_str);
+        let configured = config.aws.region.as_ref().map(AsciiWord::as_str);
         let region = of_task.or(configured).ok_or("AWS_REGION is not set")?;
         let endpoint = match &config.aws.endpoint {
             Some(endpoint) => endpoint.as_str().trim_end_matches('/').to_owned(),
@@ -191,7 +191,7 @@ impl Api {
     }
 
     /// Fetches the service's desired revision and task count. Returns within a few seconds.
-    pub(crate) async fn wanted(&self) -> Result<WantedService, ApiError> {
+    pub(crate) async fn desired_service(&self) -> Result<DesiredService, ApiError> {
         let request = json!({"cluster": self.cluster, "services": [self.service]});
         let (status, text) = self.call(DESCRIBE_SERVICES, &request.to_string()).await?;
         read(status, &text, &self.service, self.own_deployment().await)
@@ -254,7 +254,7 @@ impl Api {
         self.send(request, body, ApiError::Unreachable).await
     }
 
-    async fn keys(&self) -> Result<Keys, ApiError> {
+    async fn keys(&self) -> Result<AwsKeys, ApiError> {
         let (url, token) = match &self.source {
             Source::Fixed(keys) => return Ok(keys.clone()),
             Source::Url(url, token) => (url, token),
@@ -275,7 +275,7 @@ impl Api {
                 "the credentials endpoint returned an invalid response".to_owned(),
             )
         })?;
-        Ok(Keys {
+        Ok(AwsKeys {
             id: Secret::new(role.access_key_id),
             secret: Secret::new(role.secret_access_key),
             token: role.token.map(Secret::new),
@@ -290,10 +290,10 @@ impl Api {
         failure: fn(String) -> ApiError,
     ) -> Result<(u16, String), ApiError> {
         let failed = |why: &str| failure(Printable::new(why).as_str().to_owned());
-        let broken = |error: Broken| failed(&chain(&error));
+        let broken = |error: Broken| failed(&error_chain(&error));
         let request = request
             .body(body.to_owned().into())
-            .map_err(|error| failed(&chain(&error)))?;
+            .map_err(|error| failed(&error_chain(&error)))?;
         let answer = self.wire.send(request, TIMEOUT).await.map_err(broken)?;
         let status = answer.code();
         let body = answer.whole(MAX_RESPONSE_BYTES).await.map_err(broken)?;
@@ -304,7 +304,7 @@ impl Api {
     /// The headers of a request, including its SigV4 signature.
     fn signed_headers(
         &self,
-        keys: &Keys,
+        keys: &AwsKeys,
         url: &str,
         target: &str,
         body: &str,
@@ -346,7 +346,7 @@ fn source(config: &Config) -> Option<Source> {
     if let Some(url) = &aws.credentials_url {
         return Some(Source::Url(url.to_string(), aws.credentials_token.clone()));
     }
-    Some(Source::Fixed(Keys {
+    Some(Source::Fixed(AwsKeys {
         id: aws.key_id.clone()?,
         secret: aws.secret_key.clone()?,
         token: aws.session_token.clone(),
@@ -374,7 +374,7 @@ fn read(
     text: &str,
     name: &str,
     own: Option<String>,
-) -> Result<WantedService, ApiError> {
+) -> Result<DesiredService, ApiError> {
     if status != 200 {
         return Err(refusal(status, text));
     }
@@ -396,10 +396,10 @@ fn read(
         ("ACTIVE", _) => {}
         // The service was deleted. It can be INACTIVE, with no deployments, while its last tasks are still stopping.
         ("DRAINING" | "INACTIVE", Some(definition)) => {
-            return Ok(WantedService {
+            return Ok(DesiredService {
                 revision: revision(definition)?,
                 tasks: 0,
-                full: false,
+                is_at_capacity: false,
                 keeps_unready_tasks: false,
                 deployments: None,
             });
@@ -422,10 +422,10 @@ fn read(
         let tasks = service.desired_count;
         return Err(ApiError::Undecided { why, tasks });
     }
-    Ok(WantedService {
+    Ok(DesiredService {
         revision: revision(&primary.task_definition)?,
         tasks: service.desired_count,
-        full: full(service, primary).unwrap_or(false),
+        is_at_capacity: full(service, primary).unwrap_or(false),
         keeps_unready_tasks: keeps_unready_tasks(service).unwrap_or(false),
         deployments: (primary.id.clone())
             .zip(own)

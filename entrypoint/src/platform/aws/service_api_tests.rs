@@ -42,7 +42,7 @@ fn config(entries: &[(&str, &str)]) -> Config {
 }
 
 /// Starts a server with these responses. Returns a client for it and the recorded requests.
-async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api, Seen) {
+async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (EcsApi, Seen) {
     let seen = Seen::default();
     let kept = seen.clone();
     let status = StatusCode::from_u16(status).unwrap();
@@ -59,7 +59,7 @@ async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, routes).await });
-    let api = Api::new(
+    let api = EcsApi::new(
         &config(&[
             ("AWS_ENDPOINT_URL_ECS", &base),
             (
@@ -79,7 +79,7 @@ async fn this_tasks_deployment_is_looked_up_only_once() {
         "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
     let (api, seen) = api(200, body, (200, KEYS)).await;
     for _ in 0..2 {
-        let ids = api.wanted().await.unwrap().deployments.unwrap();
+        let ids = api.desired_service().await.unwrap().deployments.unwrap();
         assert_eq!(
             (ids.own.as_str(), ids.primary.as_str()),
             ("ecs-svc/1", "ecs-svc/2")
@@ -118,8 +118,8 @@ async fn stopping_an_unknown_task_is_not_an_error() {
 #[tokio::test]
 async fn sends_a_signed_request_and_reads_the_primary_deployment() {
     let (api, seen) = api(200, SERVICE, (200, KEYS)).await;
-    let wanted = api.wanted().await.unwrap();
-    assert_eq!((wanted.revision.as_str(), wanted.tasks), ("qdrant:17", 6));
+    let desired = api.desired_service().await.unwrap();
+    assert_eq!((desired.revision.as_str(), desired.tasks), ("qdrant:17", 6));
     let seen = seen.lock().unwrap();
     let [(headers, body), _own_task] = seen.as_slice() else {
         panic!("{seen:?}");
@@ -153,7 +153,7 @@ async fn a_refusal_includes_its_reason() {
         r#"{"__type":"com.amazon.coral.service#AccessDeniedException","Message":"not authorized"}"#;
     let (api, _) = api(400, denied, (200, KEYS)).await;
     assert_eq!(
-        api.wanted().await.unwrap_err().to_string(),
+        api.desired_service().await.unwrap_err().to_string(),
         "the ECS API rejected the request: AccessDeniedException: not authorized"
     );
 }
@@ -166,7 +166,7 @@ async fn no_request_is_sent_without_credentials() {
         (200, r#"{"AccessKeyId":"a","SecretAccessKey":7}"#),
     ] {
         let (api, seen) = api(200, SERVICE, keys).await;
-        let error = api.wanted().await.unwrap_err();
+        let error = api.desired_service().await.unwrap_err();
         assert!(matches!(error, ApiError::Credentials(_)), "{error}");
         assert!(seen.lock().unwrap().is_empty());
     }
@@ -179,8 +179,11 @@ async fn a_closed_port_is_unreachable() {
         ("AWS_ACCESS_KEY_ID", "a"),
         ("AWS_SECRET_ACCESS_KEY", "b"),
     ];
-    let api = Api::new(&config(&entries), &identity()).unwrap();
-    assert!(matches!(api.wanted().await, Err(ApiError::Unreachable(_))));
+    let api = EcsApi::new(&config(&entries), &identity()).unwrap();
+    assert!(matches!(
+        api.desired_service().await,
+        Err(ApiError::Unreachable(_))
+    ));
 }
 
 #[test]
@@ -189,8 +192,8 @@ fn a_deleted_service_wants_no_task() {
         let definition = "arn:aws:ecs:eu-central-1:1:task-definition/qdrant:17";
         let service = json!({"serviceName": "vectors", "status": status, "desiredCount": 6, "taskDefinition": definition});
         let answer = json!({"services": [service]}).to_string();
-        let wanted = read(200, &answer, "vectors", None).unwrap();
-        assert_eq!((wanted.revision.as_str(), wanted.tasks), ("qdrant:17", 0));
+        let desired = read(200, &answer, "vectors", None).unwrap();
+        assert_eq!((desired.revision.as_str(), desired.tasks), ("qdrant:17", 0));
     }
 }
 
@@ -272,24 +275,24 @@ fn the_tasks_region_takes_precedence_over_aws_region() {
         ("AWS_SECRET_ACCESS_KEY", "b"),
         ("AWS_REGION", "us-east-1"),
     ];
-    let api = Api::new(&config(&keys), &identity()).unwrap();
+    let api = EcsApi::new(&config(&keys), &identity()).unwrap();
     assert_eq!(api.endpoint, "https://ecs.eu-central-1.amazonaws.com");
     assert_eq!(api.region, "eu-central-1");
     let china = Identity {
         task_arn: Some("arn:aws-cn:ecs:cn-north-1:1:task/search/t".to_owned()),
         ..identity()
     };
-    let api = Api::new(&config(&keys), &china).unwrap();
+    let api = EcsApi::new(&config(&keys), &china).unwrap();
     assert_eq!(api.endpoint, "https://ecs.cn-north-1.amazonaws.com.cn");
 }
 
 #[test]
 fn the_client_is_disabled_if_a_setting_is_missing() {
     let keys = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
-    assert!(Api::new(&config(&keys), &identity()).is_ok());
-    assert!(Api::new(&config(&[]), &identity()).is_err());
+    assert!(EcsApi::new(&config(&keys), &identity()).is_ok());
+    assert!(EcsApi::new(&config(&[]), &identity()).is_err());
     let off = [keys[0], keys[1], ("ENTRYPOINT_ECS_API", "off")];
-    assert!(Api::new(&config(&off), &identity()).is_err());
+    assert!(EcsApi::new(&config(&off), &identity()).is_err());
     type Change = fn(&mut Identity);
     let changes: [Change; 3] = [
         |identity| identity.ecs_service = None,
@@ -299,15 +302,15 @@ fn the_client_is_disabled_if_a_setting_is_missing() {
     for change in changes {
         let mut identity = identity();
         change(&mut identity);
-        assert!(Api::new(&config(&keys), &identity).is_err());
+        assert!(EcsApi::new(&config(&keys), &identity).is_err());
     }
-    let https = Api::new(&config(&keys), &identity()).unwrap();
+    let https = EcsApi::new(&config(&keys), &identity()).unwrap();
     assert_eq!(https.endpoint, "https://ecs.eu-central-1.amazonaws.com");
     let relative = [(
         "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
         "/v2/credentials/x",
     )];
-    let relative = Api::new(&config(&relative), &identity()).unwrap();
+    let relative = EcsApi::new(&config(&relative), &identity()).unwrap();
     assert!(
         matches!(&relative.source, Source::Url(url, None) if url == "http://169.254.170.2/v2/credentials/x")
     );
@@ -317,9 +320,9 @@ fn the_client_is_disabled_if_a_setting_is_missing() {
 #[tokio::test]
 async fn the_signature_covers_the_body_and_the_time() {
     let entries = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
-    let api = Api::new(&config(&entries), &identity()).unwrap();
+    let api = EcsApi::new(&config(&entries), &identity()).unwrap();
     let keys = api.keys().await.unwrap();
-    let sign = |keys: &Keys| api.signed_headers(keys, "https://ecs/", DESCRIBE_SERVICES, "{}");
+    let sign = |keys: &AwsKeys| api.signed_headers(keys, "https://ecs/", DESCRIBE_SERVICES, "{}");
     let headers = sign(&keys).unwrap();
     assert_eq!(
         headers["x-amz-content-sha256"],
@@ -332,7 +335,7 @@ async fn the_signature_covers_the_body_and_the_time() {
     );
     let token = Some(Secret::new("two\nlines".to_owned()));
     assert!(matches!(
-        sign(&Keys { token, ..keys }),
+        sign(&AwsKeys { token, ..keys }),
         Err(ApiError::Sign(_))
     ));
 }
@@ -357,7 +360,7 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
         }]});
         read(200, &described.to_string(), "vectors", None)
             .unwrap()
-            .full
+            .is_at_capacity
     };
     assert!(full(100, (6, 0), (0, 0)));
     assert!(full(100, (4, 0), (2, 0)));
@@ -371,7 +374,7 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
     // The primary deployment has all its tasks.
     assert!(!full(100, (0, 0), (6, 0)));
     // The response has no running and pending task counts.
-    assert!(!read(200, SERVICE, "vectors", None).unwrap().full);
+    assert!(!read(200, SERVICE, "vectors", None).unwrap().is_at_capacity);
 }
 
 #[test]

@@ -11,12 +11,12 @@ const POLL: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 struct Script {
-    answer: Arc<Mutex<Result<WantedService, ApiError>>>,
+    answer: Arc<Mutex<Result<DesiredService, ApiError>>>,
     asked: Arc<AtomicUsize>,
 }
 
-impl Describes for Script {
-    async fn wanted(&self) -> Result<WantedService, ApiError> {
+impl ServiceSource for Script {
+    async fn wanted(&self) -> Result<DesiredService, ApiError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         self.answer
             .lock()
@@ -25,49 +25,49 @@ impl Describes for Script {
     }
 }
 
-fn wants(tasks: u32) -> WantedService {
-    WantedService {
+fn wants(tasks: u32) -> DesiredService {
+    DesiredService {
         revision: "qdrant:1".to_owned(),
         tasks,
-        full: false,
+        is_at_capacity: false,
         keeps_unready_tasks: false,
         deployments: None,
     }
 }
 
-fn start() -> (Wanted, Script) {
+fn start() -> (ServicePoller, Script) {
     let script = Script {
         answer: Arc::new(Mutex::new(Ok(wants(6)))),
         asked: Arc::default(),
     };
-    (Wanted::start(script.clone(), POLL), script)
+    (ServicePoller::start(script.clone(), POLL), script)
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_polls_more_often_and_a_leadership_change_polls_immediately() {
-    let (wanted, script) = start();
+    let (desired, script) = start();
     sleep(POLL * 10).await;
     let asked = || script.asked.load(Ordering::SeqCst);
     assert_eq!(asked(), 3, "at 0, 4 and 8 intervals");
-    assert_eq!(wanted.now(), Some(wants(6)));
-    wanted.leads(true);
+    assert_eq!(desired.latest(), Some(wants(6)));
+    desired.set_leader(true);
     sleep(POLL * 3 + POLL / 2).await;
     assert_eq!(asked(), 7, "one immediate poll and three periodic ones");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_response_expires() {
-    let (wanted, script) = start();
-    wanted.leads(true);
+    let (desired, script) = start();
+    desired.set_leader(true);
     // Offset the checks by half an interval, so that they never coincide with a poll.
     sleep(POLL * 2 + POLL / 2).await;
-    assert_eq!(wanted.now(), Some(wants(6)));
+    assert_eq!(desired.latest(), Some(wants(6)));
     *script.answer.lock().unwrap() = Err(ApiError::Refused("AccessDeniedException".to_owned()));
     sleep(POLL * 2).await;
-    assert_eq!(wanted.now(), Some(wants(6)), "one or two may be missed");
+    assert_eq!(desired.latest(), Some(wants(6)), "one or two may be missed");
     sleep(POLL * 2).await;
-    assert_eq!(wanted.now(), None);
+    assert_eq!(desired.latest(), None);
     *script.answer.lock().unwrap() = Ok(wants(0));
     sleep(POLL * 2).await;
-    assert_eq!(wanted.now(), Some(wants(0)));
+    assert_eq!(desired.latest(), Some(wants(0)));
 }

@@ -10,7 +10,7 @@ use hickory_resolver::proto::op::ResponseCode;
 /// The result of one DNS lookup. Failures are variants rather than errors, because each supports a different
 /// conclusion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum DnsAnswer {
     /// The name's addresses, sorted and deduplicated. Cloud Map returns an arbitrary subset of at most 8 registered
     /// instances (`MULTIVALUE` routing; see `DnsConfig` in the Cloud Map API).
     Addresses(Vec<IpAddr>),
@@ -38,10 +38,10 @@ pub enum Answer {
     Other(String),
 }
 
-impl Answer {
+impl DnsAnswer {
     /// Whether this is a complete answer. Only a complete answer with fewer than 8 addresses can prove that a task is
     /// absent.
-    pub fn arrived(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         matches!(self, Self::Addresses(_) | Self::NxDomain | Self::NoRecords)
     }
 
@@ -90,7 +90,7 @@ impl Answer {
     }
 
     /// Merges the answers for several SRV targets into one answer for the service.
-    pub(super) fn of_targets(targets: Vec<(String, Answer)>) -> Self {
+    pub(super) fn of_targets(targets: Vec<(String, DnsAnswer)>) -> Self {
         let mut addresses = Vec::new();
         let mut missing = Vec::new();
         for (target, answer) in targets {
@@ -106,7 +106,7 @@ impl Answer {
         }
         if addresses.is_empty()
             && let Some((_, first)) = missing.first()
-            && !first.arrived()
+            && !first.is_complete()
             && missing.iter().all(|(_, answer)| answer == first)
         {
             return first.clone();
@@ -174,7 +174,7 @@ pub(super) fn list<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> Strin
         .join(", ")
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for DnsAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Addresses(addresses) => write!(f, "{}", list(addresses)),
@@ -206,35 +206,35 @@ mod tests {
     #[test]
     fn addresses_are_sorted_deduplicated_and_canonical() {
         assert_eq!(
-            Answer::of(ips(&["10.0.0.9", "::ffff:10.0.0.2", "10.0.0.2", "fd00::1"])),
-            Answer::Addresses(ips(&["10.0.0.2", "10.0.0.9", "fd00::1"]))
+            DnsAnswer::of(ips(&["10.0.0.9", "::ffff:10.0.0.2", "10.0.0.2", "fd00::1"])),
+            DnsAnswer::Addresses(ips(&["10.0.0.2", "10.0.0.9", "fd00::1"]))
         );
-        assert_eq!(Answer::of([]), Answer::NoRecords);
+        assert_eq!(DnsAnswer::of([]), DnsAnswer::NoRecords);
     }
 
     #[test]
     fn only_complete_answers_count_as_arrived() {
-        assert!(Answer::NxDomain.arrived());
-        assert!(Answer::NoRecords.arrived());
-        assert!(Answer::Addresses(ips(&["10.0.0.1"])).arrived());
+        assert!(DnsAnswer::NxDomain.is_complete());
+        assert!(DnsAnswer::NoRecords.is_complete());
+        assert!(DnsAnswer::Addresses(ips(&["10.0.0.1"])).is_complete());
         for answer in [
-            Answer::ServFail,
-            Answer::Refused,
-            Answer::Timeout,
-            Answer::Unreachable(String::new()),
-            Answer::Other(String::new()),
-            Answer::Partial {
+            DnsAnswer::ServFail,
+            DnsAnswer::Refused,
+            DnsAnswer::Timeout,
+            DnsAnswer::Unreachable(String::new()),
+            DnsAnswer::Other(String::new()),
+            DnsAnswer::Partial {
                 addresses: ips(&["10.0.0.1"]),
                 why: String::new(),
             },
         ] {
-            assert!(!answer.arrived(), "{answer:?}");
+            assert!(!answer.is_complete(), "{answer:?}");
         }
     }
 
     #[test]
     fn non_unicast_addresses_are_removed_and_returned() {
-        let (answer, bad) = Answer::of(ips(&[
+        let (answer, bad) = DnsAnswer::of(ips(&[
             "0.0.0.0",
             "255.255.255.255",
             "224.0.0.1",
@@ -243,12 +243,12 @@ mod tests {
             "10.0.0.1",
         ]))
         .without_impossible();
-        assert_eq!(answer, Answer::Addresses(ips(&["10.0.0.1"])));
+        assert_eq!(answer, DnsAnswer::Addresses(ips(&["10.0.0.1"])));
         assert_eq!(bad.len(), 5);
 
-        let (answer, bad) = Answer::of(ips(&["0.0.0.0"])).without_impossible();
+        let (answer, bad) = DnsAnswer::of(ips(&["0.0.0.0"])).without_impossible();
         assert!(
-            !answer.arrived(),
+            !answer.is_complete(),
             "an invalid record does not prove absence"
         );
         assert_eq!(bad.len(), 1);
@@ -256,26 +256,33 @@ mod tests {
 
     #[test]
     fn a_target_without_address_makes_the_answer_incomplete() {
-        let found = || ("a.".to_owned(), Answer::Addresses(ips(&["10.0.0.1"])));
+        let found = || ("a.".to_owned(), DnsAnswer::Addresses(ips(&["10.0.0.1"])));
         assert_eq!(
-            Answer::of_targets(vec![found()]),
-            Answer::Addresses(ips(&["10.0.0.1"]))
+            DnsAnswer::of_targets(vec![found()]),
+            DnsAnswer::Addresses(ips(&["10.0.0.1"]))
         );
-        for missing in [Answer::NxDomain, Answer::NoRecords, Answer::Timeout] {
-            let answer = Answer::of_targets(vec![found(), ("b.".to_owned(), missing)]);
-            assert!(!answer.arrived(), "{answer:?}");
+        for missing in [
+            DnsAnswer::NxDomain,
+            DnsAnswer::NoRecords,
+            DnsAnswer::Timeout,
+        ] {
+            let answer = DnsAnswer::of_targets(vec![found(), ("b.".to_owned(), missing)]);
+            assert!(!answer.is_complete(), "{answer:?}");
             assert_eq!(answer.addresses(), ips(&["10.0.0.1"]));
             assert!(answer.to_string().contains("b."), "{answer}");
         }
-        let none = Answer::of_targets(vec![("b.".to_owned(), Answer::NxDomain)]);
-        assert!(!none.arrived() && none.addresses().is_empty(), "{none:?}");
-        assert_eq!(
-            Answer::of_targets(vec![
-                ("a.".to_owned(), Answer::Timeout),
-                ("b.".to_owned(), Answer::Timeout)
-            ]),
-            Answer::Timeout
+        let none = DnsAnswer::of_targets(vec![("b.".to_owned(), DnsAnswer::NxDomain)]);
+        assert!(
+            !none.is_complete() && none.addresses().is_empty(),
+            "{none:?}"
         );
-        assert_eq!(Answer::of_targets(Vec::new()), Answer::NoRecords);
+        assert_eq!(
+            DnsAnswer::of_targets(vec![
+                ("a.".to_owned(), DnsAnswer::Timeout),
+                ("b.".to_owned(), DnsAnswer::Timeout)
+            ]),
+            DnsAnswer::Timeout
+        );
+        assert_eq!(DnsAnswer::of_targets(Vec::new()), DnsAnswer::NoRecords);
     }
 }

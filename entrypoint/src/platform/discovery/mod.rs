@@ -13,7 +13,7 @@ mod probe;
 mod resolver;
 pub(crate) mod waiting_tasks;
 
-pub use answer::Answer;
+pub use answer::DnsAnswer;
 use planner::observation::Probe as Seen;
 use std::net::{IpAddr, SocketAddr};
 
@@ -58,7 +58,7 @@ pub enum DiscoveryError {
 /// Converts a probe result to the planner's observation, without reading the peer's cluster metadata.
 pub fn without_cluster_identity(probe: Probe) -> Seen {
     match probe {
-        Probe::Hello(report) => Seen::Task {
+        Probe::Report(report) => Seen::Task {
             report,
             cluster_identity: None,
             orders: None,
@@ -71,7 +71,7 @@ pub fn without_cluster_identity(probe: Probe) -> Seen {
             "Qdrant port {port} is open but the control port does not respond"
         )),
         Probe::Unknown(why) => Seen::NotProbed(format!("the probe failed locally: {why}")),
-        Probe::NoAnswer { .. } | Probe::Unrelated => Seen::Unreachable,
+        Probe::NoResponse { .. } | Probe::Unrelated => Seen::Unreachable,
     }
 }
 

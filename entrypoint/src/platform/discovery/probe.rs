@@ -59,7 +59,7 @@ pub(crate) enum Trust {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
     /// An entrypoint returned its node report, which has not been verified.
-    Hello(Box<NodeReport>),
+    Report(Box<NodeReport>),
     /// The server returned 401 or 403: it has a different API key or belongs to another service.
     Refused {
         /// The HTTP status.
@@ -76,9 +76,9 @@ pub enum Probe {
     /// [`Trust::RecordOnly`].
     Unrelated,
     /// No port accepts connections.
-    NoAnswer {
+    NoResponse {
         /// How the connection attempts failed.
-        why: Silence,
+        why: ConnectFailure,
     },
     /// The probe failed locally, for example for lack of file descriptors, and says nothing about the target.
     Unknown(String),
@@ -87,7 +87,7 @@ pub enum Probe {
 /// How a connection attempt failed. If the ports fail in different ways, the least conclusive failure is reported:
 /// timeout first, then unreachable, then refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Silence {
+pub enum ConnectFailure {
     /// The connection was refused: the host is up but nothing is listening.
     Refused,
     /// There is no route to the host.
@@ -100,18 +100,18 @@ impl Probe {
     /// Whether something is alive at the address, even if its response is unusable.
     pub fn is_alive(&self) -> bool {
         match self {
-            Self::Hello(_)
+            Self::Report(_)
             | Self::Refused { .. }
             | Self::Malformed(_)
             | Self::OpenQdrant { .. } => true,
-            Self::Unrelated | Self::NoAnswer { .. } | Self::Unknown(_) => false,
+            Self::Unrelated | Self::NoResponse { .. } | Self::Unknown(_) => false,
         }
     }
 
     /// Whether the probe ran and found no task. This is not the opposite of [`is_alive`](Self::is_alive), because
     /// [`Probe::Unknown`] is neither.
-    pub fn is_silent(&self) -> bool {
-        matches!(self, Self::Unrelated | Self::NoAnswer { .. })
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Unrelated | Self::NoResponse { .. })
     }
 }
 
@@ -139,7 +139,7 @@ enum ReportOutcome {
 /// The outcome of one TCP connection attempt.
 enum PortAnswer {
     Open(u16),
-    Silent(Silence),
+    Unreachable(ConnectFailure),
     Failed(String),
 }
 
@@ -201,7 +201,7 @@ impl Prober {
         waits: Option<IpAddr>,
     ) -> BTreeMap<IpAddr, Probe> {
         stream::iter(addresses)
-            .map(|(address, trust)| async move { (address, self.ask(address, trust, waits).await) })
+            .map(|(address, trust)| async move { (address, self.request(address, trust, waits).await) })
             .buffer_unordered(CONCURRENT_PROBES)
             .collect()
             .await
@@ -210,7 +210,7 @@ impl Prober {
     /// Probes one address, within 1.25 times the timeout. The ports are checked only if the node report request fails
     /// or takes more than a quarter of the timeout, so a healthy peer sees a single connection.
     pub(crate) async fn probe(&self, address: IpAddr, trust: Trust) -> Probe {
-        self.ask(address, trust, None).await
+        self.request(address, trust, None).await
     }
 
     /// Posts a JSON body to a route of another task's control port.
@@ -231,7 +231,7 @@ impl Prober {
         self.wire.send(request, timeout).await
     }
 
-    async fn ask(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Probe {
+    async fn request(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Probe {
         let mut report = pin!(self.report(address, trust, waits));
         let (outcome, port_answers) = match timeout(self.timeout / 4, &mut report).await {
             Ok(ReportOutcome::Answer(probe)) => return probe,
@@ -249,7 +249,7 @@ impl Prober {
                     "the server on its control port is not an entrypoint",
                     qdrant_ports,
                 ) {
-                    Probe::NoAnswer { .. } => Probe::Unrelated,
+                    Probe::NoResponse { .. } => Probe::Unrelated,
                     inconclusive => inconclusive,
                 }
             }
@@ -314,7 +314,7 @@ impl Prober {
             }
         }
         ReportOutcome::Answer(match node_report::read(&body) {
-            Ok(report) => Probe::Hello(Box::new(report)),
+            Ok(report) => Probe::Report(Box::new(report)),
             Err(why) => Probe::Malformed(shortened(&why.to_string())),
         })
     }
@@ -331,16 +331,16 @@ impl Prober {
 
     async fn connect_to_port(&self, address: IpAddr, port: u16) -> PortAnswer {
         match timeout(self.timeout, TcpStream::connect((address, port))).await {
-            Err(_) => PortAnswer::Silent(Silence::Timeout),
+            Err(_) => PortAnswer::Unreachable(ConnectFailure::Timeout),
             Ok(Ok(_)) => PortAnswer::Open(port),
             Ok(Err(error)) => match error.kind() {
                 ErrorKind::ConnectionRefused
                 | ErrorKind::ConnectionReset
-                | ErrorKind::ConnectionAborted => PortAnswer::Silent(Silence::Refused),
-                ErrorKind::TimedOut => PortAnswer::Silent(Silence::Timeout),
+                | ErrorKind::ConnectionAborted => PortAnswer::Unreachable(ConnectFailure::Refused),
+                ErrorKind::TimedOut => PortAnswer::Unreachable(ConnectFailure::Timeout),
                 ErrorKind::HostUnreachable
                 | ErrorKind::NetworkUnreachable
-                | ErrorKind::NetworkDown => PortAnswer::Silent(Silence::Unreachable),
+                | ErrorKind::NetworkDown => PortAnswer::Unreachable(ConnectFailure::Unreachable),
                 _ => PortAnswer::Failed(format!("cannot connect to {address}:{port}: {error}")),
             },
         }
@@ -355,7 +355,7 @@ impl Prober {
     ) -> Probe {
         let mut open = None;
         let mut failed = None;
-        let mut silence = Silence::Refused;
+        let mut silence = ConnectFailure::Refused;
         for answer in port_answers {
             match answer {
                 PortAnswer::Open(port) if port == self.ports.control => {
@@ -364,21 +364,21 @@ impl Prober {
                     ));
                 }
                 PortAnswer::Open(port) => open = open.or(Some(port)),
-                PortAnswer::Silent(how) => silence = silence.max(how),
+                PortAnswer::Unreachable(how) => silence = silence.max(how),
                 PortAnswer::Failed(why) => failed = Some(why),
             }
         }
         match (open, failed) {
             (Some(port), _) => Probe::OpenQdrant { port },
             (None, Some(why)) => Probe::Unknown(why),
-            (None, None) => Probe::NoAnswer { why: silence },
+            (None, None) => Probe::NoResponse { why: silence },
         }
     }
 }
 
 /// Formats an error and its causes as one line of bounded length.
 fn reason(error: &Broken) -> String {
-    shortened(&crate::log::chain(error))
+    shortened(&crate::log::error_chain(error))
 }
 
 /// Truncates untrusted text and replaces its control characters.

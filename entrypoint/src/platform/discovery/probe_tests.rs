@@ -78,7 +78,7 @@ async fn control(answer: Vec<u8>) -> Probe {
 }
 
 fn malformed(probe: Probe) -> String {
-    assert!(probe.is_alive() && !probe.is_silent());
+    assert!(probe.is_alive() && !probe.is_unreachable());
     match probe {
         Probe::Malformed(what) => what,
         other => panic!("{other:?}"),
@@ -93,7 +93,7 @@ async fn a_node_report_is_requested_with_the_key_and_parsed() {
         .probe(HOST, Trust::Confirmed)
         .await;
     match &probe {
-        Probe::Hello(report) => assert_eq!(report.state, NodeState::Empty),
+        Probe::Report(report) => assert_eq!(report.state, NodeState::Empty),
         other => panic!("{other:?}"),
     }
     assert!(probe.is_alive());
@@ -110,7 +110,7 @@ async fn an_auth_failure_counts_as_alive() {
     for (line, status) in [("401 Unauthorized", 401), ("403 Forbidden", 403)] {
         let probe = control(http(line, "no")).await;
         assert_eq!(probe, Probe::Refused { status });
-        assert!(probe.is_alive() && !probe.is_silent());
+        assert!(probe.is_alive() && !probe.is_unreachable());
     }
 }
 
@@ -148,7 +148,7 @@ async fn a_foreign_status_means_no_task_only_at_an_unconfirmed_address() {
     for status in ["404 Not Found", "405 Method Not Allowed", "302 Found"] {
         let probe = record_only(http(status, ""), closed().await).await;
         assert_eq!(probe, Probe::Unrelated, "{status}");
-        assert!(probe.is_silent() && !probe.is_alive());
+        assert!(probe.is_unreachable() && !probe.is_alive());
         malformed(control(http(status, "")).await);
     }
 }
@@ -165,7 +165,7 @@ async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
     }
     malformed(record_only(b"SSH-2.0-OpenSSH_9.6\r\n".to_vec(), dead).await);
     let probe = record_only(http("200 OK", HELLO), dead).await;
-    assert!(matches!(probe, Probe::Hello(_)), "{probe:?}");
+    assert!(matches!(probe, Probe::Report(_)), "{probe:?}");
     let (_listener, open) = unresponsive().await;
     let probe = record_only(http("404 Not Found", ""), open).await;
     assert_eq!(probe, Probe::OpenQdrant { port: open });
@@ -202,9 +202,9 @@ async fn closed_ports_mean_no_task() {
     let probe = prober(dead, dead, dead, None)
         .probe(HOST, Trust::Confirmed)
         .await;
-    let why = Silence::Refused;
-    assert_eq!(probe, Probe::NoAnswer { why });
-    assert!(probe.is_silent() && !probe.is_alive());
+    let why = ConnectFailure::Refused;
+    assert_eq!(probe, Probe::NoResponse { why });
+    assert!(probe.is_unreachable() && !probe.is_alive());
 }
 
 /// Simulates a vanished host by filling a listener's backlog until the kernel drops further connection attempts.
@@ -220,15 +220,15 @@ async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
         assert!(queue.len() < 100, "the listen backlog never fills up");
     }
     let dead = closed().await;
-    let why = Silence::Timeout;
+    let why = ConnectFailure::Timeout;
     let probe = quick_prober(full.port(), dead, dead)
         .probe(HOST, Trust::Confirmed)
         .await;
-    assert_eq!(probe, Probe::NoAnswer { why });
+    assert_eq!(probe, Probe::NoResponse { why });
     let probe = quick_prober(dead, full.port(), dead)
         .probe(HOST, Trust::Confirmed)
         .await;
-    assert_eq!(probe, Probe::NoAnswer { why });
+    assert_eq!(probe, Probe::NoResponse { why });
 }
 
 /// Linux rejects TCP to the broadcast address locally with ENETUNREACH, so no packet is sent.
@@ -237,8 +237,8 @@ async fn no_route_to_the_host_is_unreachable() {
     let probe = prober(6336, 6333, 6335, None)
         .probe(Ipv4Addr::BROADCAST.into(), Trust::Confirmed)
         .await;
-    let why = Silence::Unreachable;
-    assert_eq!(probe, Probe::NoAnswer { why });
+    let why = ConnectFailure::Unreachable;
+    assert_eq!(probe, Probe::NoResponse { why });
 }
 
 #[test]
@@ -246,14 +246,14 @@ fn a_local_failure_is_neither_alive_nor_absent() {
     let prober = prober(1, 2, 3, None);
     let port_answers = || {
         [
-            PortAnswer::Silent(Silence::Refused),
+            PortAnswer::Unreachable(ConnectFailure::Refused),
             PortAnswer::Failed("no file descriptors left".into()),
-            PortAnswer::Silent(Silence::Refused),
+            PortAnswer::Unreachable(ConnectFailure::Refused),
         ]
     };
     let probe = prober.without_report("refused", port_answers());
     assert!(matches!(probe, Probe::Unknown(_)), "{probe:?}");
-    assert!(!probe.is_alive() && !probe.is_silent());
+    assert!(!probe.is_alive() && !probe.is_unreachable());
     let mut port_answers = port_answers();
     port_answers[2] = PortAnswer::Open(3);
     assert_eq!(

@@ -16,7 +16,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 
 use super::DiscoveryError;
-use super::answer::{Answer, list};
+use super::answer::{DnsAnswer, list};
 use crate::config::{Config, DnsType};
 
 /// The maximum number of SRV targets that are resolved concurrently.
@@ -119,9 +119,9 @@ impl Resolver {
         })
     }
 
-    /// Performs a lookup; see [`Answer::arrived`] for what the result proves. Non-unicast addresses are removed, and
+    /// Performs a lookup; see [`Answer::is_complete`] for what the result proves. Non-unicast addresses are removed, and
     /// logged as `dns.address_ignored` when they change.
-    pub async fn lookup(&self) -> Answer {
+    pub async fn lookup(&self) -> DnsAnswer {
         let answer = match self.kind {
             RecordKind::A => self.addresses_of(&self.name).await,
             RecordKind::Srv => self.addresses_of_targets().await,
@@ -157,7 +157,7 @@ impl Resolver {
         *ignored = impossible;
     }
 
-    async fn addresses_of_targets(&self) -> Answer {
+    async fn addresses_of_targets(&self) -> DnsAnswer {
         let records = match self.query(&self.name, RecordType::SRV).await {
             Ok(records) => records,
             Err(answer) => return answer,
@@ -178,30 +178,30 @@ impl Resolver {
             .buffered(CONCURRENT_TARGETS)
             .collect()
             .await;
-        Answer::of_targets(answers)
+        DnsAnswer::of_targets(answers)
     }
 
     /// Queries A records, and AAAA only if there are none. Otherwise every task in a dual-stack network would be listed
     /// twice, and a task recognizes only one address as its own.
-    async fn addresses_of(&self, name: &Name) -> Answer {
+    async fn addresses_of(&self, name: &Name) -> DnsAnswer {
         match self.query_addresses(name, RecordType::A).await {
-            Answer::NoRecords => self.query_addresses(name, RecordType::AAAA).await,
+            DnsAnswer::NoRecords => self.query_addresses(name, RecordType::AAAA).await,
             answer => answer,
         }
     }
 
-    async fn query_addresses(&self, name: &Name, kind: RecordType) -> Answer {
+    async fn query_addresses(&self, name: &Name, kind: RecordType) -> DnsAnswer {
         match self.query(name, kind).await {
-            Ok(records) => Answer::of(records.iter().filter_map(RData::ip_addr)),
+            Ok(records) => DnsAnswer::of(records.iter().filter_map(RData::ip_addr)),
             Err(answer) => answer,
         }
     }
 
-    async fn query(&self, name: &Name, kind: RecordType) -> Result<Vec<RData>, Answer> {
+    async fn query(&self, name: &Name, kind: RecordType) -> Result<Vec<RData>, DnsAnswer> {
         let lookup = self.inner.lookup(name.clone(), kind);
         match tokio::time::timeout(self.timeout, lookup).await {
-            Err(_) => Err(Answer::Timeout),
-            Ok(Err(error)) => Err(Answer::from_error(&error)),
+            Err(_) => Err(DnsAnswer::Timeout),
+            Ok(Err(error)) => Err(DnsAnswer::from_error(&error)),
             Ok(Ok(lookup)) => Ok(lookup
                 .answers()
                 .iter()
@@ -320,7 +320,7 @@ mod tests {
             Duration::from_millis(300),
         )
         .unwrap();
-        assert_eq!(resolver.lookup().await, Answer::Timeout);
+        assert_eq!(resolver.lookup().await, DnsAnswer::Timeout);
         assert!(
             socket.try_recv(&mut [0; 512]).is_ok(),
             "the query was never sent"
@@ -332,7 +332,7 @@ mod tests {
     async fn a_send_failure_is_unreachable() {
         let resolver = resolver("qdrant", "255.255.255.255:53".parse().unwrap()).unwrap();
         let answer = resolver.lookup().await;
-        assert!(matches!(answer, Answer::Unreachable(_)), "{answer:?}");
+        assert!(matches!(answer, DnsAnswer::Unreachable(_)), "{answer:?}");
     }
 
     #[tokio::test]
@@ -340,7 +340,7 @@ mod tests {
         let resolver = resolver("qdrant", echo(0x02, 0).await).unwrap();
         let answer = resolver.lookup().await;
         assert!(
-            matches!(&answer, Answer::Other(what) if what.contains("truncated")),
+            matches!(&answer, DnsAnswer::Other(what) if what.contains("truncated")),
             "{answer:?}"
         );
     }
@@ -350,7 +350,7 @@ mod tests {
         let resolver = resolver("qdrant", echo(0, 4).await).unwrap();
         let answer = resolver.lookup().await;
         assert!(
-            matches!(&answer, Answer::Other(what) if what.to_lowercase().contains("not impl")),
+            matches!(&answer, DnsAnswer::Other(what) if what.to_lowercase().contains("not impl")),
             "{answer:?}"
         );
     }

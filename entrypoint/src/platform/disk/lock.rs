@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A guard for the lock, which is released on drop or when the process exits.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct DiskLock {
     /// The locked file, or `None` if the file system does not support locks.
     _lock: Option<File>,
 }
@@ -25,12 +25,12 @@ pub(crate) struct Held {
 ///
 /// # Errors
 /// [`DiskError::Shared`] if the lock is still held after `timeout`, or [`DiskError::Lock`] if locking fails.
-pub(super) async fn hold(
+pub(super) async fn acquire(
     state_dir: &Path,
     storage: &Path,
     task: &str,
     timeout: Duration,
-) -> Result<Held, DiskError> {
+) -> Result<DiskLock, DiskError> {
     let path = state_dir.join(FILE);
     let began = Instant::now();
     let mut warned = false;
@@ -52,7 +52,7 @@ pub(super) async fn hold(
                         path.display()
                     );
                 }
-                return Ok(Held { _lock: Some(lock) });
+                return Ok(DiskLock { _lock: Some(lock) });
             }
             Err(TryLockError::WouldBlock) if began.elapsed() < timeout => {
                 if !warned {
@@ -79,10 +79,10 @@ pub(super) async fn hold(
 
 /// Continues without a lock if the file system does not support locks. Any other error is fatal, because another task
 /// may hold the lock.
-fn on_lock_error(path: &Path, source: io::Error) -> Result<Held, DiskError> {
+fn on_lock_error(path: &Path, source: io::Error) -> Result<DiskLock, DiskError> {
     if source.kind() == io::ErrorKind::Unsupported {
         tracing::debug!("{} cannot be locked: {source}", path.display());
-        return Ok(Held { _lock: None });
+        return Ok(DiskLock { _lock: None });
     }
     Err(DiskError::Lock {
         path: path.to_owned(),

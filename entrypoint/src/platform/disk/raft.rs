@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use planner::ids::PeerId;
-use planner::membership::mixed_tls::alike;
+use planner::membership::mixed_tls::agree_on_tls;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ pub(super) struct Raft {
     /// The Raft term, which is zero until the peer has joined a cluster.
     pub(super) term: u64,
     /// The index of the last entry known to be committed.
-    pub(super) commit: u64,
+    pub(super) commit_index: u64,
     pub(super) voters: BTreeSet<PeerId>,
     /// The ID of the peer that owns this disk.
     pub(super) peer_id: PeerId,
@@ -70,7 +70,7 @@ pub(super) fn observe(storage: &Path) -> Result<Option<Raft>, DiskError> {
     let read: State = serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?;
     Ok(Some(Raft {
         term: read.state.hard_state.term,
-        commit: read.state.hard_state.commit,
+        commit_index: read.state.hard_state.commit,
         voters: read
             .state
             .conf_state
@@ -125,7 +125,7 @@ pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError>
     };
     let others = addresses.iter().filter(|(peer, _)| **peer != us);
     let mut others = others.filter_map(|(_, theirs)| theirs.as_str());
-    if let Some(theirs) = others.find(|theirs| !alike(theirs, uri)) {
+    if let Some(theirs) = others.find(|theirs| !agree_on_tls(theirs, uri)) {
         return Err(DiskError::Mixed {
             path: storage.to_owned(),
             theirs: theirs.to_owned(),
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(now, expected);
         let raft = observe(dir.path()).unwrap().unwrap();
         assert_eq!(
-            (raft.term, raft.commit, raft.peer_id),
+            (raft.term, raft.commit_index, raft.peer_id),
             (2 << 32, 9, PeerId(7))
         );
         for broken in ["{", "{}", r#"{"state":{"hard_state":{"term":"x"}}}"#] {

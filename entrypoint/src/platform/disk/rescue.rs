@@ -108,7 +108,7 @@ impl Disk {
             tracing::warn!(
                 event = crate::events::ACTION_FAILED,
                 "Cannot check for replicas that are set aside: {}",
-                crate::log::chain(error)
+                crate::log::error_chain(error)
             );
         };
         let all = self.storage.join("collections");

@@ -17,7 +17,7 @@ const LARGEST: u64 = 32 << 20;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps the reserve of this storage directory, for as long as the task runs.
-pub(crate) async fn keep(storage: PathBuf) {
+pub(crate) async fn maintain(storage: PathBuf) {
     let mut was_failing = false;
     loop {
         let path = storage.join(STATE_DIR).join(RESERVE);

@@ -10,9 +10,9 @@ fn label() -> DataLabel {
         token: "t".into(),
     };
     DataLabel {
-        founder: Some(PeerId(7)),
+        bootstrapper: Some(PeerId(7)),
         stage: Stage::Member,
-        ..DataLabel::founding(StoreId::from("s"), generation, None, false)
+        ..DataLabel::bootstrapping(StoreId::from("s"), generation, None, false)
     }
 }
 
@@ -45,7 +45,7 @@ fn written_state_is_observed() {
     assert!(seen.joined && seen.collections && !seen.quarantined);
     assert_eq!(seen.peer_id, Some(PeerId(11)));
     assert_eq!(seen.voters, [PeerId(11), PeerId(12)].into());
-    assert_eq!(seen.commit, Some(9));
+    assert_eq!(seen.commit_index, Some(9));
 }
 
 #[test]
@@ -128,7 +128,10 @@ fn an_interrupted_quarantine_is_finished() {
         todo.push(Box::new(|| fs::remove_file(&label).unwrap()));
         disk.write(FREEING, b"y").unwrap();
         todo.iter().take(steps).for_each(|step| step());
-        assert!(disk.finish().unwrap(), "after {steps} steps");
+        assert!(
+            disk.finish_interrupted_cleanup().unwrap(),
+            "after {steps} steps"
+        );
         let seen = disk.observe().unwrap();
         assert_eq!(
             (seen.label, seen.collections, seen.joined, seen.quarantined),
@@ -141,7 +144,10 @@ fn an_interrupted_quarantine_is_finished() {
                 "{kept} after {steps} steps"
             );
         }
-        assert!(!disk.finish().unwrap(), "after {steps} steps");
+        assert!(
+            !disk.finish_interrupted_cleanup().unwrap(),
+            "after {steps} steps"
+        );
     }
 }
 
@@ -158,7 +164,7 @@ fn an_interrupted_discard_is_finished() {
         if steps > 1 {
             fs::remove_file(disk.state_dir().join(LABEL)).unwrap();
         }
-        assert!(disk.finish().unwrap());
+        assert!(disk.finish_interrupted_cleanup().unwrap());
         assert_eq!(disk.observe().unwrap(), View::EMPTY, "after {steps} steps");
     }
 }
@@ -167,7 +173,7 @@ fn an_interrupted_discard_is_finished() {
 fn a_stale_marker_never_removes_collections() {
     let (_dir, disk) = with_data();
     disk.write(FREEING, b"").unwrap();
-    for error in [disk.finish().map(drop), disk.discard()] {
+    for error in [disk.finish_interrupted_cleanup().map(drop), disk.discard()] {
         let error = error.unwrap_err().to_string();
         assert!(error.contains("never removed"), "{error}");
     }

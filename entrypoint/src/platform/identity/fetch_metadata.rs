@@ -79,7 +79,7 @@ async fn get(http: &Wire, url: &str, deadline: Instant) -> Result<Vec<u8>, Metad
     let within = deadline
         .saturating_duration_since(Instant::now())
         .min(REQUEST_TIMEOUT);
-    let asked = async {
+    let requested = async {
         let request = Request::get(url).body(Bytes::new());
         let answer = http.send(request.map_err(Broken::Request)?, within).await?;
         match answer.code() {
@@ -87,7 +87,7 @@ async fn get(http: &Wire, url: &str, deadline: Instant) -> Result<Vec<u8>, Metad
             code => Ok(Err(MetadataError::Status(code))),
         }
     };
-    let body = asked.await.map_err(failed)??;
+    let body = requested.await.map_err(failed)??;
     body.ok_or(MetadataError::TooLarge {
         limit: MAX_RESPONSE_BYTES,
     })

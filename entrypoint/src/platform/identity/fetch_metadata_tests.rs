@@ -28,8 +28,8 @@ async fn endpoint(
     answers: Vec<(StatusCode, String)>,
     bare: serde_json::Value,
 ) -> (String, Arc<AtomicUsize>) {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = asked.clone();
+    let requested = Arc::new(AtomicUsize::new(0));
+    let count = requested.clone();
     let app = Router::new()
         .route("/v4/id", get(async move || bare.to_string()))
         .route(
@@ -42,7 +42,7 @@ async fn endpoint(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, app).await });
-    (format!("http://{address}/v4/id"), asked)
+    (format!("http://{address}/v4/id"), requested)
 }
 
 fn http() -> Wire {
@@ -72,10 +72,10 @@ async fn incomplete_responses_are_retried() {
         (StatusCode::OK, cut),
         good("127.0.1.9"),
     ];
-    let (uri, asked) = endpoint(answers, json!({})).await;
+    let (uri, requested) = endpoint(answers, json!({})).await;
     let identity = ask_at(&uri, AMPLE).await.unwrap();
     assert_eq!(identity.address.to_string(), "127.0.1.9");
-    assert_eq!(asked.load(Ordering::SeqCst), 4);
+    assert_eq!(requested.load(Ordering::SeqCst), 4);
 }
 
 #[tokio::test]
@@ -88,9 +88,9 @@ async fn a_trailing_slash_in_the_uri_is_accepted() {
 async fn a_timeout_reports_the_last_error() {
     let mut early = sample("127.0.1.9");
     early["Containers"][1]["Networks"] = json!([]);
-    let (uri, asked) = endpoint(vec![(StatusCode::OK, early.to_string())], json!({})).await;
+    let (uri, requested) = endpoint(vec![(StatusCode::OK, early.to_string())], json!({})).await;
     let error = ask_at(&uri, SHORT).await.unwrap_err();
-    let tries = asked.load(Ordering::SeqCst);
+    let tries = requested.load(Ordering::SeqCst);
     assert!(tries > 1);
     let line = error.to_string();
     let start = format!(
@@ -113,18 +113,18 @@ async fn a_non_local_address_is_rejected() {
 
 #[tokio::test]
 async fn an_invalid_structure_is_rejected_without_retry() {
-    let (uri, asked) = endpoint(vec![(StatusCode::OK, "[]".to_owned())], json!({})).await;
+    let (uri, requested) = endpoint(vec![(StatusCode::OK, "[]".to_owned())], json!({})).await;
     let error = ask_at(&uri, AMPLE).await.unwrap_err();
-    assert_eq!(asked.load(Ordering::SeqCst), 1, "{error}");
+    assert_eq!(requested.load(Ordering::SeqCst), 1, "{error}");
 }
 
 #[tokio::test]
 async fn an_oversized_response_is_rejected() {
     let huge = (StatusCode::OK, " ".repeat(MAX_RESPONSE_BYTES + 1));
-    let (uri, asked) = endpoint(vec![huge], json!({})).await;
+    let (uri, requested) = endpoint(vec![huge], json!({})).await;
     let line = ask_at(&uri, AMPLE).await.unwrap_err().to_string();
     assert!(line.contains("longer than 524288 bytes"), "{line}");
-    assert_eq!(asked.load(Ordering::SeqCst), 1);
+    assert_eq!(requested.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]

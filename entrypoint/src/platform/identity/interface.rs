@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use crate::config::Name;
+use crate::config::SafeName;
 
 /// One address of one network interface that is up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,7 @@ fn ip(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
 
 /// Whether the address is local to this machine. Linux treats the loopback interface's whole IPv4 network
 /// (127.0.0.0/8) as local, not only the listed address.
-pub(super) fn holds(interfaces: &[Interface], address: IpAddr) -> bool {
+pub(super) fn is_local_address(interfaces: &[Interface], address: IpAddr) -> bool {
     interfaces.iter().any(|interface| {
         interface.address == address
             || (interface.loopback
@@ -116,13 +116,13 @@ pub(super) fn only_address(interfaces: &[Interface]) -> Result<IpAddr, Interface
 }
 
 /// The host name, unless it is generic (such as `localhost`) or not a valid task ID.
-pub(super) fn hostname() -> Option<Name> {
+pub(super) fn hostname() -> Option<SafeName> {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     task_name(&text)
 }
 
-fn task_name(hostname: &str) -> Option<Name> {
-    let name = Name::new(hostname.trim())?;
+fn task_name(hostname: &str) -> Option<SafeName> {
+    let name = SafeName::new(hostname.trim())?;
     let common = ["localhost", "localhost.localdomain"].contains(&name.as_str());
     (!common).then_some(name)
 }
@@ -154,7 +154,11 @@ mod tests {
             ("128.0.0.1", false),
             ("::1", false),
         ] {
-            assert_eq!(holds(&own, address.parse().unwrap()), expected, "{address}");
+            assert_eq!(
+                is_local_address(&own, address.parse().unwrap()),
+                expected,
+                "{address}"
+            );
         }
     }
 
@@ -201,13 +205,19 @@ mod tests {
     #[test]
     fn the_real_interfaces_can_be_listed() {
         let own = list().unwrap();
-        assert!(holds(&own, "127.0.0.1".parse().unwrap()), "{own:?}");
-        assert!(!holds(&own, "192.0.2.1".parse().unwrap()), "{own:?}");
+        assert!(
+            is_local_address(&own, "127.0.0.1".parse().unwrap()),
+            "{own:?}"
+        );
+        assert!(
+            !is_local_address(&own, "192.0.2.1".parse().unwrap()),
+            "{own:?}"
+        );
     }
 
     #[test]
     fn host_names() {
-        assert_eq!(task_name("c0ffee123456\n"), Name::new("c0ffee123456"));
+        assert_eq!(task_name("c0ffee123456\n"), SafeName::new("c0ffee123456"));
         for bad in ["localhost\n", "", "\n", "a b", "../x"] {
             assert_eq!(task_name(bad), None, "{bad:?}");
         }

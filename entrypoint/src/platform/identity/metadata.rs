@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use crate::config::{Name, Word};
+use crate::config::{AsciiWord, SafeName};
 use crate::platform::identity::interface::InterfaceError;
 
 /// The task metadata fields that the entrypoint uses. They are optional because early responses are incomplete.
@@ -16,13 +16,13 @@ pub(crate) struct TaskMetadata {
     /// ARN (on Fargate) or name of the ECS cluster.
     pub cluster: Option<String>,
     /// Name of the ECS service.
-    pub service: Option<Name>,
+    pub service: Option<SafeName>,
     /// Family of the task definition.
-    pub family: Option<Word>,
+    pub family: Option<AsciiWord>,
     /// Revision of the task definition.
-    pub revision_number: Option<Word>,
+    pub revision_number: Option<AsciiWord>,
     /// Availability Zone.
-    pub zone: Option<Word>,
+    pub zone: Option<AsciiWord>,
     /// When the task started pulling its images. `None` if the field is missing or not a valid timestamp.
     pub pull_started: Option<Timestamp>,
     /// All containers, including those that ECS adds.
@@ -96,7 +96,7 @@ fn list(addresses: &[IpAddr]) -> String {
 
 impl TaskMetadata {
     /// The task ID, which is the last path segment of the task ARN.
-    pub(crate) fn task_id(&self) -> Result<Name, MetadataError> {
+    pub(crate) fn task_id(&self) -> Result<SafeName, MetadataError> {
         let arn = self
             .task_arn
             .as_deref()
@@ -104,7 +104,7 @@ impl TaskMetadata {
         let (_, resource) = arn
             .split_once(":task/")
             .ok_or_else(|| shape("TaskARN", arn))?;
-        let id = resource.rsplit('/').next().and_then(Name::new);
+        let id = resource.rsplit('/').next().and_then(SafeName::new);
         id.filter(|_| arn.starts_with("arn:"))
             .ok_or_else(|| shape("TaskARN", arn))
     }
@@ -170,10 +170,10 @@ pub(crate) fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataE
     Ok(TaskMetadata {
         task_arn: present(raw.task_arn),
         cluster: present(raw.cluster),
-        service: checked("ServiceName", raw.service_name, Name::new)?,
-        family: checked("Family", raw.family, Word::new)?,
-        revision_number: checked("Revision", raw.revision, Word::new)?,
-        zone: checked("AvailabilityZone", raw.availability_zone, Word::new)?,
+        service: checked("ServiceName", raw.service_name, SafeName::new)?,
+        family: checked("Family", raw.family, AsciiWord::new)?,
+        revision_number: checked("Revision", raw.revision, AsciiWord::new)?,
+        zone: checked("AvailabilityZone", raw.availability_zone, AsciiWord::new)?,
         pull_started: time(raw.pull_started_at.as_deref()),
         containers: containers?,
         own_docker_id: None,

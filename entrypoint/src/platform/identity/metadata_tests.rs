@@ -321,7 +321,7 @@ fn judge(answer: Result<TaskMetadata, MetadataError>) -> Result<(), TestCaseErro
     match answer.and_then(|metadata| from_metadata(&config(&[]), &metadata, &own)) {
         Ok(identity) => {
             prop_assert_eq!(identity.address, own.interfaces[0].address);
-            prop_assert!(Name::new(&identity.task).is_some());
+            prop_assert!(SafeName::new(&identity.task).is_some());
         }
         Err(error) => {
             prop_assert!(

@@ -12,7 +12,7 @@ use std::{net::IpAddr, time::Duration};
 
 use qdrant_api::wire::Wire;
 
-use crate::config::{Config, Name};
+use crate::config::{Config, SafeName};
 use crate::platform::discovery::Resolver;
 
 pub(crate) use self::interface::{Interface, InterfaceError};
@@ -86,7 +86,7 @@ pub(crate) struct Machine {
     /// Every network interface that is up, once for each of its addresses.
     pub interfaces: Vec<Interface>,
     /// The host name, if it is a valid task ID.
-    pub hostname: Option<Name>,
+    pub hostname: Option<SafeName>,
 }
 
 impl Machine {
@@ -171,8 +171,8 @@ pub(crate) fn from_metadata(
             None => metadata.revision(),
         },
         created: metadata.created(),
-        service: service.map_or(DEFAULT_SERVICE, Name::as_str).to_owned(),
-        ecs_service: metadata.service.as_ref().map(Name::to_string),
+        service: service.map_or(DEFAULT_SERVICE, SafeName::as_str).to_owned(),
+        ecs_service: metadata.service.as_ref().map(SafeName::to_string),
         task_arn: metadata.task_arn.clone(),
         cluster: metadata.cluster.clone(),
         source,
@@ -203,7 +203,7 @@ fn of_machine(
         .or(machine.hostname.as_ref())
         .map_or_else(
             || format!("task-{}", uuid::Uuid::new_v4().simple()),
-            Name::to_string,
+            SafeName::to_string,
         );
     Identity {
         task,
@@ -217,7 +217,7 @@ fn of_machine(
         service: config
             .service
             .as_ref()
-            .map_or(DEFAULT_SERVICE, Name::as_str)
+            .map_or(DEFAULT_SERVICE, SafeName::as_str)
             .to_owned(),
         ecs_service: None,
         task_arn: None,
@@ -231,7 +231,7 @@ fn own_address(metadata: &TaskMetadata, machine: &Machine) -> Result<IpAddr, Met
     let addresses = metadata.own_addresses()?;
     addresses
         .iter()
-        .find(|address| interface::holds(&machine.interfaces, **address))
+        .find(|address| interface::is_local_address(&machine.interfaces, **address))
         .copied()
         .ok_or(MetadataError::NotLocal { addresses })
 }

@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 pub(crate) use self::port::Port;
 use crate::config::{Certificates, Config};
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::platform::disk::DiskError;
 use crate::store::authority::Authority;
 use crate::store::records::{StoreRecordError, StoreRecords};
@@ -68,7 +68,7 @@ pub(crate) enum TlsError {
     )]
     Ipv6(IpAddr),
     #[error("cannot generate a TLS certificate")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// A generated certificate could not be written to disk.
     #[error(transparent)]
     Disk(#[from] DiskError),
@@ -193,21 +193,21 @@ async fn make(
                 tracing::warn!(
                     event = events::WARNING,
                     "Cannot read the TLS certificate authority from the store; keeping this task's existing certificate: {}",
-                    chain(&why)
+                    error_chain(&why)
                 );
                 return Ok(dir.files());
             }
             Err(why) if began.elapsed() > STORE_TIMEOUT => return Err(TlsError::Store(why)),
             Err(why) => tracing::info!(
                 "Waiting for the store to provide the TLS certificate authority: {}",
-                chain(&why)
+                error_chain(&why)
             ),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
     if !has_valid_cert || authority != ours {
         let name = config.dns_name.as_ref().map(|name| name.as_str());
-        dir.keep(&authority, &authority.issue(address, name)?)?;
+        dir.save(&authority, &authority.issue(address, name)?)?;
     }
     Ok(dir.files())
 }

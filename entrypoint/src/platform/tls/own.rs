@@ -82,7 +82,7 @@ impl CertificateDir {
     const AUTHORITY: &str = "authority.json";
 
     pub(super) fn below(storage: &Path) -> Result<Self, DiskError> {
-        Ok(Self(disk::private(storage, "tls")?))
+        Ok(Self(disk::create_private_dir(storage, "tls")?))
     }
 
     pub(super) fn files(&self) -> Files {
@@ -100,7 +100,7 @@ impl CertificateDir {
         serde_json::from_slice(&text).ok()
     }
 
-    pub(super) fn keep(&self, by: &Authority, issued: &Issued) -> Result<(), DiskError> {
+    pub(super) fn save(&self, by: &Authority, issued: &Issued) -> Result<(), DiskError> {
         let authority = serde_json::json!(by).to_string();
         for (name, text) in [
             ("ca.pem", &by.certificate),

@@ -71,7 +71,7 @@ async fn ask(scheme: &str, at: SocketAddr, tls: Option<&wire::Tls>) -> String {
     match client.readyz().await {
         Ok(Readiness::Ready) => "ready".to_owned(),
         Ok(Readiness::NotReady(why)) => why,
-        Err(error) => chain(&error),
+        Err(error) => error_chain(&error),
     }
 }
 
@@ -176,7 +176,7 @@ async fn certificates_that_peers_would_reject_fail_at_startup() {
         {
             Ok(tls) => assert_eq!((expected, tls.unwrap().files), ("", made.clone())),
             Err(why) => {
-                let why = chain(&why);
+                let why = error_chain(&why);
                 assert!(!expected.is_empty() && why.contains(expected), "{why}");
                 assert_eq!(why.lines().count(), 1, "{why}");
             }

@@ -40,7 +40,8 @@ pub struct Cpu {
     /// The number of periods in which the container was throttled.
     pub throttled: Option<u64>,
     /// The total time throttled, in seconds.
-    pub held_back: Option<f64>,
+    #[serde(rename = "held_back")]
+    pub throttled_time: Option<f64>,
 }
 
 /// The candidate directories for this process's cgroup files, most likely first.
@@ -97,7 +98,7 @@ impl Cgroup {
             used: micros("usage_usec").or_else(old)?,
             periods: stat.get("nr_periods").copied(),
             throttled: stat.get("nr_throttled").copied(),
-            held_back: micros("throttled_usec")
+            throttled_time: micros("throttled_usec")
                 .or_else(|| stat.get("throttled_time").copied().map(nanos)),
         })
     }
@@ -186,7 +187,7 @@ mod tests {
         assert_eq!(memory.working_set(), Some(800));
         assert_eq!((memory.anonymous, memory.mapped), (Some(300), Some(200)));
         let cpu = cgroup.cpu().unwrap();
-        assert_eq!((cpu.used, cpu.held_back), (2.5, Some(0.5)));
+        assert_eq!((cpu.used, cpu.throttled_time), (2.5, Some(0.5)));
         assert_eq!((cpu.periods, cpu.throttled), (Some(10), Some(3)));
     }
 
@@ -215,7 +216,7 @@ mod tests {
         let cgroup = Cgroup::find(root.path());
         assert_eq!(cgroup.memory().unwrap().limit, Some(5000));
         let cpu = cgroup.cpu().unwrap();
-        assert_eq!((cpu.used, cpu.held_back), (1.5, Some(1.0)));
+        assert_eq!((cpu.used, cpu.throttled_time), (1.5, Some(1.0)));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
-use planner::capacity::Level;
+use planner::capacity::Usage;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// What a directory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Place {
+pub enum DirectoryRole {
     /// Qdrant's data.
     Storage,
     /// Temporary files.
@@ -25,7 +25,7 @@ pub enum Place {
     Repository,
 }
 
-impl Place {
+impl DirectoryRole {
     /// The name of this directory's role, for use as a metric label value.
     pub fn name(self) -> &'static str {
         match self {
@@ -51,8 +51,8 @@ pub struct Disk {
 
 impl Disk {
     /// Used and total bytes. Space reserved for root counts as used.
-    pub fn level(&self) -> Level {
-        Level {
+    pub fn usage(&self) -> Usage {
+        Usage {
             used: self.size.saturating_sub(self.free),
             size: self.size,
         }
@@ -62,20 +62,20 @@ impl Disk {
 /// The directories whose file systems are monitored.
 #[derive(Debug)]
 pub(crate) struct Disks {
-    all: Vec<(Place, PathBuf, PendingStat)>,
+    all: Vec<(DirectoryRole, PathBuf, PendingStat)>,
 }
 
 /// A `statvfs` call that has not returned yet.
 type PendingStat = Option<JoinHandle<Option<Disk>>>;
 
 impl Disks {
-    pub(crate) fn new(all: impl IntoIterator<Item = (Place, PathBuf)>) -> Self {
+    pub(crate) fn new(all: impl IntoIterator<Item = (DirectoryRole, PathBuf)>) -> Self {
         let all = all.into_iter().map(|(place, path)| (place, path, None));
         Self { all: all.collect() }
     }
 
     /// Returns the usage of the file systems that respond in time.
-    pub(crate) async fn observe(&mut self) -> BTreeMap<Place, Disk> {
+    pub(crate) async fn observe(&mut self) -> BTreeMap<DirectoryRole, Disk> {
         let mut found = BTreeMap::new();
         for (place, path, pending) in &mut self.all {
             let running = pending.get_or_insert_with(|| {
@@ -114,8 +114,8 @@ mod tests {
     async fn a_missing_directory_uses_its_parents_file_system() {
         let folder = tempfile::tempdir().unwrap();
         let mut disks = Disks::new([
-            (Place::Storage, folder.path().to_owned()),
-            (Place::Temporary, folder.path().join("not/yet")),
+            (DirectoryRole::Storage, folder.path().to_owned()),
+            (DirectoryRole::Temporary, folder.path().join("not/yet")),
         ]);
         // A sample omits a disk that responds late, so retry until both are present.
         let both = async {
@@ -128,8 +128,8 @@ mod tests {
         };
         let found = tokio::time::timeout(TIMEOUT * 60, both).await.unwrap();
         let size = |place| found.get(&place).unwrap().size;
-        assert!(size(Place::Storage) > 0);
-        assert_eq!(size(Place::Storage), size(Place::Temporary));
-        assert!(!found.contains_key(&Place::Repository));
+        assert!(size(DirectoryRole::Storage) > 0);
+        assert_eq!(size(DirectoryRole::Storage), size(DirectoryRole::Temporary));
+        assert!(!found.contains_key(&DirectoryRole::Repository));
     }
 }

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use planner::alarms::{AlarmName, Raised};
-use planner::capacity::{Capacity, Level};
+use planner::alarms::{ActiveAlarm, AlarmName};
+use planner::capacity::{Capacity, Usage};
 use serde::{Deserialize, Serialize};
 
 use self::cgroup::Cgroup;
 pub(crate) use self::cgroup::{Cpu, Memory};
 use self::disks::Disks;
-pub(crate) use self::disks::{Disk, Place, disk_space};
+pub(crate) use self::disks::{DirectoryRole, Disk, disk_space};
 pub(crate) use self::pressure::ClientPressure;
 pub(crate) use self::process::{Network, Process};
 use crate::config::{Config, StoreUrl};
@@ -36,7 +36,7 @@ pub struct Vitals {
     pub cpu: Option<Cpu>,
     /// The usage of each file system that responded in time.
     #[serde(default)]
-    pub disks: BTreeMap<Place, Disk>,
+    pub disks: BTreeMap<DirectoryRole, Disk>,
     /// The resource usage of the Qdrant process, if it is running.
     #[serde(default)]
     pub qdrant: Option<Process>,
@@ -69,9 +69,9 @@ impl Sampler {
             _ => None,
         };
         let places = [
-            (Place::Storage, Some(storage)),
-            (Place::Temporary, Some(temporary(config))),
-            (Place::Repository, repository),
+            (DirectoryRole::Storage, Some(storage)),
+            (DirectoryRole::Temporary, Some(temporary(config))),
+            (DirectoryRole::Repository, repository),
         ];
         let places = places
             .into_iter()
@@ -89,7 +89,7 @@ impl Sampler {
     }
 
     /// Samples the current resource usage, and returns it with the alarms that it raises. `pid` is Qdrant's process ID.
-    pub(crate) async fn sample(&mut self, pid: Option<u64>) -> (Vitals, Vec<Raised>) {
+    pub(crate) async fn sample(&mut self, pid: Option<u64>) -> (Vitals, Vec<ActiveAlarm>) {
         let vitals = Vitals {
             memory: self.cgroup.memory(),
             cpu: self.cgroup.cpu(),
@@ -102,16 +102,16 @@ impl Sampler {
         (vitals, alarms)
     }
 
-    fn alarms(&mut self, vitals: &Vitals, mappings: Option<Level>) -> Vec<Raised> {
+    fn alarms(&mut self, vitals: &Vitals, mappings: Option<Usage>) -> Vec<ActiveAlarm> {
         let at = self.began.elapsed();
         let mut alarms = Vec::new();
         let mut raise = |holds: bool, name, text: &str| {
             if holds {
-                alarms.push(Raised::new(name, text));
+                alarms.push(ActiveAlarm::new(name, text));
             }
         };
-        if let Some(disk) = vitals.disks.get(&Place::Storage) {
-            let usage = self.storage.observe(at, disk.level());
+        if let Some(disk) = vitals.disks.get(&DirectoryRole::Storage) {
+            let usage = self.storage.observe(at, disk.usage());
             raise(
                 usage.full,
                 AlarmName::DiskFull,
@@ -123,14 +123,14 @@ impl Sampler {
                 "this task's disk usage has reached 80 %; increase the disk size",
             );
             raise(
-                usage.soon && !usage.full,
+                usage.fills_soon && !usage.full,
                 AlarmName::DiskFillsSoon,
                 "this task's disk will be full within hours at the last hour's growth rate",
             );
         }
         let memory = vitals.memory.as_ref().and_then(unreclaimable);
         let memory = memory.map(|level| self.memory.observe(at, level));
-        let (high, soon) = memory.map_or((false, false), |memory| (memory.high, memory.soon));
+        let (high, soon) = memory.map_or((false, false), |memory| (memory.high, memory.fills_soon));
         let many_mappings = mappings.is_some_and(|level| self.mappings.observe(at, level).high);
         raise(
             high || many_mappings,
@@ -167,8 +167,8 @@ impl Sampler {
 }
 
 /// Anonymous memory relative to the limit. Only anonymous memory causes OOM kills: the page cache is reclaimable.
-fn unreclaimable(memory: &Memory) -> Option<Level> {
-    Some(Level {
+fn unreclaimable(memory: &Memory) -> Option<Usage> {
+    Some(Usage {
         used: memory.anonymous?,
         size: memory.limit?,
     })
@@ -204,7 +204,7 @@ mod tests {
                 }),
                 ..Vitals::default()
             };
-            let alarms = sampler.alarms(&vitals, Some(Level { used, size: 65_530 }));
+            let alarms = sampler.alarms(&vitals, Some(Usage { used, size: 65_530 }));
             alarms.iter().map(|alarm| alarm.name).collect::<Vec<_>>()
         };
         assert_eq!(raised(52_000, 50), []);
@@ -223,7 +223,7 @@ mod tests {
                 inodes_free: 0,
             };
             let vitals = Vitals {
-                disks: [(Place::Storage, disk)].into(),
+                disks: [(DirectoryRole::Storage, disk)].into(),
                 memory: Some(Memory {
                     anonymous: Some(anonymous),
                     limit: Some(100),

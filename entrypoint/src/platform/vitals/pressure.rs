@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use qdrant_api::Client;
 
 use super::Cpu;
-use crate::log::chain;
+use crate::log::error_chain;
 
 /// The fraction of the task's CPUs in use at which it becomes busy, and the fraction below which it no longer is.
 const SATURATED: (f64, f64) = (0.85, 0.70);
@@ -35,7 +35,7 @@ impl ClientPressure {
     pub(crate) async fn observe(&mut self, cpu: Option<Cpu>, qdrant: &Client) -> bool {
         self.busy = self.is_saturated(Instant::now(), cpu.map(|cpu| cpu.used))
             && has_clients(qdrant).await.unwrap_or_else(|error| {
-                tracing::debug!("Cannot count client requests: {}", chain(&error));
+                tracing::debug!("Cannot count client requests: {}", error_chain(&error));
                 self.busy
             });
         self.busy

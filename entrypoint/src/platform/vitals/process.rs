@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 
-use planner::capacity::Level;
+use planner::capacity::Usage;
 use serde::{Deserialize, Serialize};
 
 /// The resource usage of the Qdrant process.
@@ -43,11 +43,11 @@ impl Process {
 }
 
 /// A process's number of memory mappings, relative to `vm.max_map_count`, which Fargate fixes at 65,530.
-pub(crate) fn mappings(pid: u64) -> Option<Level> {
+pub(crate) fn mappings(pid: u64) -> Option<Usage> {
     let maps = BufReader::new(fs::File::open(format!("/proc/{pid}/maps")).ok()?);
     let mut lines = maps.split(b'\n');
     let limit = fs::read_to_string("/proc/sys/vm/max_map_count").ok()?;
-    Some(Level {
+    Some(Usage {
         used: lines
             .try_fold(0, |count, line| line.map(|_| count + 1))
             .ok()?,

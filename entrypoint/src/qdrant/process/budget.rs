@@ -7,10 +7,10 @@ use thiserror::Error;
 
 /// How long Qdrant needs to exit after SIGTERM while clients keep their connections busy: its HTTP server serves them
 /// for up to 30 s, and then it closes its shards (30.4 s measured).
-pub(crate) const DRAIN: Duration = Duration::from_secs(32);
+pub(crate) const CONNECTION_DRAIN_TIME: Duration = Duration::from_secs(32);
 
 /// The time reserved for Qdrant to close its shards after SIGINT (0.3 s measured with small shards).
-pub(crate) const END: Duration = Duration::from_secs(10);
+pub(crate) const SHARD_CLOSE_TIME: Duration = Duration::from_secs(10);
 
 /// The time from SIGTERM to the orchestrator's SIGKILL, in three parts: the *linger* time, in which Qdrant keeps
 /// serving clients that still have its address; Qdrant's grace period; and a final *margin*, in which the entrypoint
@@ -81,7 +81,7 @@ impl StopBudget {
     /// on disk either way (conformance test `sigint_under_load_loses_nothing`).
     #[must_use]
     pub fn signal(&self, elapsed: Duration) -> Signal {
-        if self.grace(elapsed) >= DRAIN {
+        if self.grace_period(elapsed) >= CONNECTION_DRAIN_TIME {
             Signal::SIGTERM
         } else {
             Signal::SIGINT
@@ -89,11 +89,11 @@ impl StopBudget {
     }
 
     /// The time left for handing replicas over to other tasks. `elapsed` is the time since SIGTERM. A third of the
-    /// budget, at most [`END`], is reserved for Qdrant's exit.
+    /// budget, at most [`SHARD_CLOSE_TIME`], is reserved for Qdrant's exit.
     #[must_use]
     pub fn hand_over_left(&self, elapsed: Duration) -> Duration {
         let kill = self.kill_after();
-        kill.saturating_sub((kill / 3).min(END))
+        kill.saturating_sub((kill / 3).min(SHARD_CLOSE_TIME))
             .saturating_sub(elapsed)
     }
 
@@ -109,7 +109,7 @@ impl StopBudget {
     /// The grace period for [`Child::stop`](super::Child::stop), or zero once the deadline has passed. `elapsed` is the
     /// time since SIGTERM.
     #[must_use]
-    pub fn grace(&self, elapsed: Duration) -> Duration {
+    pub fn grace_period(&self, elapsed: Duration) -> Duration {
         self.kill_after().saturating_sub(elapsed)
     }
 }
@@ -129,8 +129,8 @@ mod tests {
         assert_eq!(b.kill_after(), s(27));
         assert_eq!(b.linger_left(s(0)), s(5));
         assert_eq!(b.linger_left(s(2)), s(3));
-        assert_eq!(b.grace(s(5)), s(22));
-        assert_eq!(b.grace(s(40)), s(0));
+        assert_eq!(b.grace_period(s(5)), s(22));
+        assert_eq!(b.grace_period(s(40)), s(0));
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
                 return Ok(());
             };
             prop_assert!(b.linger_left(ms(0)) < b.kill_after());
-            let kill_at = ms(elapsed) + b.grace(ms(elapsed));
+            let kill_at = ms(elapsed) + b.grace_period(ms(elapsed));
             prop_assert_eq!(kill_at, ms(elapsed.max(timeout - margin)));
         }
     }

@@ -49,7 +49,7 @@ impl Exit {
         exit.oom = if status.is_none() {
             Oom::Unknown
         } else {
-            Oom::judge(exit.was_killed() && !killed_by_us, oom_kills.0, oom_kills.1)
+            Oom::classify_exit(exit.was_killed() && !killed_by_us, oom_kills.0, oom_kills.1)
         };
         exit
     }

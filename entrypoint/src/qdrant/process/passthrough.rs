@@ -10,7 +10,7 @@ use super::{
     recovery::{Decision, RECOVERY_MODE, Recovery},
     spawn,
 };
-use crate::qdrant::FOUNDER;
+use crate::qdrant::BOOTSTRAP_VARIABLE;
 use nix::sys::signal::Signal;
 use std::{
     ffi::{OsStr, OsString},
@@ -36,12 +36,12 @@ pub struct Passthrough {
     /// Qdrant's arguments, byte for byte.
     pub args: Vec<OsString>,
     /// What triggered pass-through mode.
-    pub why: Why,
+    pub why: Trigger,
 }
 
 /// The trigger for pass-through mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Why {
+pub enum Trigger {
     /// The first argument is a flag that the entrypoint does not handle.
     Flag(OsString),
     /// The first argument names Qdrant or the official script, as `command` in a compose file does.
@@ -50,7 +50,7 @@ pub enum Why {
     Variable(&'static str),
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag(flag) => write!(f, "first argument is Qdrant's {}", flag.display()),
@@ -71,7 +71,7 @@ pub fn detect(
         let name = variable_set(env_get)?;
         return Some(Passthrough {
             args: Vec::new(),
-            why: Why::Variable(name),
+            why: Trigger::Variable(name),
         });
     };
     if first.as_encoded_bytes().starts_with(b"-") {
@@ -79,7 +79,7 @@ pub fn detect(
             || first.as_encoded_bytes().starts_with(b"--url=");
         return (!ours).then(|| Passthrough {
             args: args.to_vec(),
-            why: Why::Flag(first.clone()),
+            why: Trigger::Flag(first.clone()),
         });
     }
     let name = Path::new(first).file_name()?;
@@ -88,7 +88,7 @@ pub fn detect(
         .any(|p| name == OsStr::new(p))
         .then(|| Passthrough {
             args: rest.to_vec(),
-            why: Why::Program(first.clone()),
+            why: Trigger::Program(first.clone()),
         })
 }
 
@@ -128,9 +128,9 @@ pub async fn run(
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> i32 {
     // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
-    let bootstrap_env = match env_get(FOUNDER) {
+    let bootstrap_env = match env_get(BOOTSTRAP_VARIABLE) {
         Some(_) => Vec::new(),
-        None => vec![(FOUNDER.into(), "true".into())],
+        None => vec![(BOOTSTRAP_VARIABLE.into(), "true".into())],
     };
     let recovery = Recovery::from_env(env_get);
     // Install the handlers before starting the child, so that no signal is lost during its startup.
@@ -308,7 +308,7 @@ mod tests {
         ] {
             let p = on(&[flag, "check-config", ""], &[]).unwrap_or_else(|| panic!("{flag}"));
             assert_eq!(p.args, [flag, "check-config", ""]);
-            assert_eq!(p.why, Why::Flag(flag.into()));
+            assert_eq!(p.why, Trigger::Flag(flag.into()));
         }
         let odd = OsString::from_vec(b"--uri=\xff\xfe".to_vec());
         assert_eq!(
@@ -322,14 +322,17 @@ mod tests {
         for name in ["./qdrant", "qdrant", "/qdrant/qdrant", "./entrypoint.sh"] {
             let p = on(&[name, "--uri", "http://a b:6335"], &[]).unwrap();
             assert_eq!(p.args, ["--uri", "http://a b:6335"]);
-            assert_eq!(p.why, Why::Program(name.into()));
+            assert_eq!(p.why, Trigger::Program(name.into()));
         }
     }
 
     #[test]
     fn variables_count_only_without_a_sub_command() {
         let p = on(&[], &["QDRANT_BOOTSTRAP"]).unwrap();
-        assert_eq!((p.args, p.why), (vec![], Why::Variable("QDRANT_BOOTSTRAP")));
+        assert_eq!(
+            (p.args, p.why),
+            (vec![], Trigger::Variable("QDRANT_BOOTSTRAP"))
+        );
         assert!(on(&[], &["QDRANT_URI", "QDRANT_BOOTSTRAP"]).is_some());
         assert_eq!(on(&["check-config"], &["QDRANT_URI"]), None);
     }

@@ -19,7 +19,7 @@ pub struct Spec {
     /// The destination of standard output and standard error.
     pub output: Output,
     /// Whether the child runs at the lowest CPU priority.
-    pub yields: bool,
+    pub lowest_priority: bool,
     /// The cgroup files from which the OOM kill counter is read.
     pub cgroup: CgroupPaths,
 }
@@ -35,7 +35,7 @@ impl Spec {
             cwd: None,
             stdin: Stdin::Null,
             output: Output::Inherited,
-            yields: false,
+            lowest_priority: false,
             cgroup: CgroupPaths::default(),
         }
     }

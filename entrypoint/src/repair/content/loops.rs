@@ -15,11 +15,11 @@ use super::ContentVerifier;
 use super::shard::{self, Progress};
 use crate::config::RepairMode;
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 use crate::runtime::leader::{Due, LeaderJob, Next};
 
-const POSITIONS: MetadataKey<Vec<Position>> = MetadataKey::plain("entrypoint.compared_until");
+const POSITIONS: MetadataKey<Vec<Position>> = MetadataKey::unversioned("entrypoint.compared_until");
 /// How often expired points are deleted, and when that first happens in a term.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 const FIRST_EXPIRY: Duration = Duration::from_secs(600);
@@ -90,7 +90,7 @@ impl ShardLoops {
                 match POSITIONS.read_or_default(&self.verifier.client).await {
                     // A position is only a hint, so an invalid record is replaced.
                     Err(MetadataError::Invalid { .. }) => Vec::new(),
-                    read => read.map_err(|error| chain(&error))?,
+                    read => read.map_err(|error| error_chain(&error))?,
                 },
             );
         }
@@ -114,7 +114,11 @@ impl ShardLoops {
         let written = POSITIONS.update(&self.verifier.client, recorded, positions.collect());
         if let Err(error) = written.await {
             let what = "Failed to record the position of the content comparison";
-            tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "{what}: {}",
+                error_chain(&error)
+            );
         }
     }
 

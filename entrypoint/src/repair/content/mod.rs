@@ -7,9 +7,9 @@ pub(crate) mod digest;
 mod loops;
 mod ranges;
 mod reader;
+mod repair_points;
 pub(super) mod rules;
 mod saver;
-mod settle;
 mod shard;
 mod throttle;
 
@@ -26,16 +26,16 @@ use self::loops::ShardLoops;
 use self::rules::Rules;
 use self::throttle::{Priority, Throttle};
 use super::Findings;
-use super::compare_copies::{FEW, SOON, UNHURRIED};
+use super::compare_clocks::{DELAY_PER_COLLECTION, SHORT_INTERVAL, UNDELAYED_COLLECTIONS};
 use super::saved_points::{SavedPoints, StoreOwner};
 use crate::config::RepairMode;
 use crate::platform::discovery::Prober;
 use crate::runtime::cluster::PlannedCluster;
-use crate::runtime::cluster::clocks::Timers;
-use crate::runtime::cluster::incomplete_copies::Incomplete;
+use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
 use crate::runtime::cluster::observe_cluster;
+use crate::runtime::cluster::timers::Timers;
 use crate::runtime::leader::{LeaderJob, Leadership};
-use crate::runtime::status::{SharedStatus, Status};
+use crate::runtime::status::{SharedState, Status};
 
 /// The longest wait before a failed read is retried, or a new shard is noticed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -112,12 +112,12 @@ impl ContentVerifier {
 
     /// The controller's latest view.
     fn cluster(&self) -> Option<Arc<PlannedCluster>> {
-        let shared_status = self.findings.shared_status.borrow();
-        shared_status.signals.controller.cluster.clone()
+        let shared_state = self.findings.shared_state.borrow();
+        shared_state.signals.controller.cluster.clone()
     }
 
     fn store_owner(&self) -> StoreOwner {
-        let status = &self.findings.shared_status.borrow().status;
+        let status = &self.findings.shared_state.borrow().status;
         (status.task.clone(), status.store_id.clone())
     }
 
@@ -126,7 +126,7 @@ impl ContentVerifier {
     }
 
     /// Whether a replica of the shard is marked or was copied, which only a comparison ends.
-    fn is_doubted(&self, shard: &ShardRef) -> bool {
+    fn is_suspect(&self, shard: &ShardRef) -> bool {
         self.cluster().is_some_and(|cluster| {
             let replicas = cluster.view.shard(shard).into_iter();
             let mut replicas = replicas.flat_map(|it| it.replicas.values());
@@ -137,31 +137,39 @@ impl ContentVerifier {
 
     /// Returns the shards that have several replicas, or `None` if the controller cannot read all collections.
     fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
-        let cluster = self.cluster().filter(|it| it.view.unknown().is_none())?;
-        let shards = cluster.view.known().flat_map(|(name, collection)| {
-            let replicated = collection
-                .shards
-                .iter()
-                .filter(|(_, shard)| shard.replicas.len() > 1);
-            replicated.map(|(id, _)| ShardRef {
-                collection: name.clone(),
-                shard: *id,
-            })
-        });
+        let cluster = self
+            .cluster()
+            .filter(|it| it.view.first_read_error().is_none())?;
+        let shards = cluster
+            .view
+            .readable_collections()
+            .flat_map(|(name, collection)| {
+                let replicated = collection
+                    .shards
+                    .iter()
+                    .filter(|(_, shard)| shard.replicas.len() > 1);
+                replicated.map(|(id, _)| ShardRef {
+                    collection: name.clone(),
+                    shard: *id,
+                })
+            });
         Some(shards.collect())
     }
 
     /// The delay between two full comparisons of a shard. It grows with the number of collections, to keep the load on
     /// an idle cluster low.
     fn rest(&self) -> Duration {
-        let collections = (self.cluster()).map_or(0, |cluster| cluster.view.known().count());
-        let beyond = u32::try_from(collections.saturating_sub(FEW)).unwrap_or(u32::MAX);
-        self.interval.max(UNHURRIED.saturating_mul(beyond))
+        let collections =
+            (self.cluster()).map_or(0, |cluster| cluster.view.readable_collections().count());
+        let beyond =
+            u32::try_from(collections.saturating_sub(UNDELAYED_COLLECTIONS)).unwrap_or(u32::MAX);
+        self.interval
+            .max(DELAY_PER_COLLECTION.saturating_mul(beyond))
     }
 
     /// The delay before replicas that are known to differ are compared again.
     fn soon(&self) -> Duration {
-        self.interval.min(SOON)
+        self.interval.min(SHORT_INTERVAL)
     }
 
     fn retry(&self) -> Duration {
@@ -170,14 +178,14 @@ impl ContentVerifier {
 
     /// Waits until the shard can be compared.
     async fn wait_for_replicas(&self, shard: &ShardRef) -> Replicas {
-        let mut shared_status = self.findings.shared_status.subscribe();
+        let mut shared_state = self.findings.shared_state.subscribe();
         loop {
-            let replicas = comparable(&shared_status.borrow_and_update(), shard);
+            let replicas = comparable(&shared_state.borrow_and_update(), shard);
             if let Some(replicas) = replicas {
                 return replicas;
             }
             // The channel stays open, because `findings` holds a sender.
-            drop(shared_status.changed().await);
+            drop(shared_state.changed().await);
         }
     }
 
@@ -188,9 +196,9 @@ impl ContentVerifier {
         replicas: &Replicas,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        let mut shared_status = self.findings.shared_status.subscribe();
-        let changed = shared_status
-            .wait_for(|shared_status| comparable(shared_status, shard).as_ref() != Some(replicas));
+        let mut shared_state = self.findings.shared_state.subscribe();
+        let changed = shared_state
+            .wait_for(|shared_state| comparable(shared_state, shard).as_ref() != Some(replicas));
         tokio::select! {
             biased;
             () = async { drop(changed.await) } => anyhow::bail!("the shard's replicas have changed"),
@@ -201,11 +209,14 @@ impl ContentVerifier {
     /// Reads the cluster's state again, including which replicas the cluster metadata marks as incomplete.
     async fn fresh_view(&self) -> anyhow::Result<ClusterView> {
         let leadership = self.leadership.borrow().clone();
-        let leadership = leadership.ok_or(observe_cluster::SurveyError::NotLeader)?;
+        let leadership = leadership.ok_or(observe_cluster::ClusterReadError::NotLeader)?;
         let timers = Timers::default();
         let (mut view, _) =
-            observe_cluster::survey(&self.client, &leadership, &timers, Duration::ZERO).await?;
-        Incomplete::read(&self.client).await?.mark(&mut view);
+            observe_cluster::read_cluster(&self.client, &leadership, &timers, Duration::ZERO)
+                .await?;
+        IncompleteReplicaRecord::read(&self.client)
+            .await?
+            .mark(&mut view);
         Ok(view)
     }
 
@@ -244,12 +255,10 @@ impl ContentVerifier {
 
     /// Updates metrics in the status without notifying its watchers.
     fn update_status(&self, change: impl FnOnce(&mut Status)) {
-        self.findings
-            .shared_status
-            .send_if_modified(|shared_status| {
-                change(&mut shared_status.status);
-                false
-            });
+        self.findings.shared_state.send_if_modified(|shared_state| {
+            change(&mut shared_state.status);
+            false
+        });
     }
 }
 
@@ -277,10 +286,9 @@ pub(super) fn name(id: &PointId) -> String {
 }
 
 /// The shard's replicas, if the controller is not paused and has nothing to repair.
-fn comparable(shared_status: &SharedStatus, shard: &ShardRef) -> Option<Replicas> {
-    let cluster = shared_status.signals.controller.cluster.as_ref()?;
-    let idle =
-        shared_status.signals.controller.is_fully_replicated && cluster.view.paused.is_none();
+fn comparable(shared_state: &SharedState, shard: &ShardRef) -> Option<Replicas> {
+    let cluster = shared_state.signals.controller.cluster.as_ref()?;
+    let idle = shared_state.signals.controller.is_fully_replicated && cluster.view.paused.is_none();
     idle.then(|| active_replicas(&cluster.view, shard))?
 }
 

@@ -10,9 +10,9 @@ use futures::future::try_join_all;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::repair::clock_gaps::ClockGaps;
-use planner::repair::content::{self, Candidates, Confirmed, STABLE_READS, Tally, Values};
+use planner::repair::content::{self, Candidates, Confirmed, ReplicaValues, STABLE_READS, Tally};
 use planner::repair::lineage::Lineage;
-use planner::repair::missing_writes::Ticks;
+use planner::repair::missing_writes::ClockTicks;
 use qdrant_api::{Client, PointId};
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use super::rules::Rules;
 use super::throttle::Priority;
 use super::{ContentVerifier, Replicas};
 use crate::platform::discovery::host_of;
-use crate::repair::compare_copies::ticks_of;
+use crate::repair::compare_clocks::ticks_of;
 
 /// The target page size. Larger pages are read more efficiently, but delay a concurrent search for longer.
 const PAGE_BYTES: usize = 128 << 10;
@@ -39,7 +39,7 @@ const REREAD_PAUSE: Duration = Duration::from_millis(400);
 const POLLS: u32 = 10;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) struct Reader {
+pub(super) struct PageReader {
     pub verifier: Arc<ContentVerifier>,
     pub shard: ShardRef,
     pub priority: Priority,
@@ -50,7 +50,7 @@ pub(super) struct Reader {
     clocks_read: Instant,
 }
 
-impl Reader {
+impl PageReader {
     pub(crate) fn new(verifier: Arc<ContentVerifier>, shard: ShardRef) -> Self {
         Self {
             verifier,
@@ -172,7 +172,7 @@ impl Reader {
     }
 
     /// A client for the internal port of a replica's peer.
-    pub(crate) fn internal(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
+    pub(crate) fn internal_client(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
         let uri = replicas.get(&peer).context("the peer holds no replica")?;
         Ok(self.verifier.client.at(uri.parse()?))
     }
@@ -190,7 +190,7 @@ impl Reader {
             self.read_clocks(replicas).await?;
         }
         for peer in replicas.keys() {
-            let (client, mut polls) = (self.internal(replicas, *peer)?, 0..POLLS);
+            let (client, mut polls) = (self.internal_client(replicas, *peer)?, 0..POLLS);
             loop {
                 let queue = client
                     .update_queue(&self.shard.collection.0, self.shard.shard.0)
@@ -209,7 +209,7 @@ impl Reader {
 
     async fn hides_points(&self, replicas: &Replicas) -> Result<bool> {
         for peer in replicas.keys() {
-            let client = self.internal(replicas, *peer)?;
+            let client = self.internal_client(replicas, *peer)?;
             let queue = client
                 .update_queue(&self.shard.collection.0, self.shard.shard.0)
                 .await?;
@@ -224,13 +224,13 @@ impl Reader {
     pub(crate) async fn read_clocks(
         &mut self,
         replicas: &Replicas,
-    ) -> Result<BTreeMap<PeerId, Ticks>> {
+    ) -> Result<BTreeMap<PeerId, ClockTicks>> {
         let step = self.clocks_read.elapsed();
         let mut all = BTreeMap::new();
         for peer in replicas.keys() {
             all.insert(
                 *peer,
-                ticks_of(&self.internal(replicas, *peer)?, &self.shard).await?,
+                ticks_of(&self.internal_client(replicas, *peer)?, &self.shard).await?,
             );
         }
         self.gaps.observe(&all, step);
@@ -244,11 +244,11 @@ impl Reader {
         replicas: &Replicas,
         offset: Option<&PointId>,
         most: usize,
-    ) -> Result<(BTreeMap<PointId, Values>, Option<PointId>)> {
+    ) -> Result<(BTreeMap<PointId, ReplicaValues>, Option<PointId>)> {
         let pages = self.pages(replicas, offset, most, true).await?;
         let next = next_offset(&pages);
-        let absent: Values = replicas.keys().map(|peer| (*peer, None)).collect();
-        let mut points: BTreeMap<PointId, Values> = BTreeMap::new();
+        let absent: ReplicaValues = replicas.keys().map(|peer| (*peer, None)).collect();
+        let mut points: BTreeMap<PointId, ReplicaValues> = BTreeMap::new();
         for (peer, page) in replicas.keys().zip(pages) {
             for (id, digest) in page.points {
                 points
@@ -258,7 +258,7 @@ impl Reader {
             }
         }
         points.retain(|id, values| {
-            next.as_ref().is_none_or(|next| id < next) && !content::agree(values)
+            next.as_ref().is_none_or(|next| id < next) && !content::all_replicas_agree(values)
         });
         Ok((points, next))
     }
@@ -274,7 +274,7 @@ impl Reader {
         let verifier = Arc::clone(&self.verifier);
         let rules = self.rules(replicas).await?;
         if let Some(last) = self.last_read {
-            tokio::time::sleep_until(last + rules.gap).await;
+            tokio::time::sleep_until(last + rules.min_read_interval).await;
         }
         let limit = u32::try_from(self.limit.min(most)).unwrap_or(u32::MAX);
         let requests = replicas.iter().map(|(peer, uri)| {
@@ -314,10 +314,10 @@ impl Reader {
         let fitting = PAGE_BYTES / point_bytes.max().unwrap_or(0).max(1);
         // A holder cuts a page short before a very large point. Finding out costs it a read of that point, so approach
         // it in smaller pages.
-        let asked = limit.min(digest::MAX_POINTS) as usize;
+        let requested = limit.min(digest::MAX_POINTS) as usize;
         let cut = pages
             .iter()
-            .filter(|it| it.next.is_some() && it.count < asked);
+            .filter(|it| it.next.is_some() && it.count < requested);
         let safe = cut.map(|page| page.count / 2).min();
         self.limit = safe.unwrap_or(self.limit * 2).min(fitting).max(1);
         Ok(pages)

@@ -22,7 +22,7 @@ const WRITE_DIVISOR: u32 = 4;
 pub(crate) struct Rules {
     pub tolerances: Tolerances,
     /// The minimum time between two page reads of one shard.
-    pub gap: Duration,
+    pub min_read_interval: Duration,
     /// The maximum number of points in one write.
     pub write_batch: usize,
     /// The minimum time for each point that is written.
@@ -60,7 +60,7 @@ impl Rules {
         let gap = |per_minute| Duration::from_secs_f64(60.0 / (f64::from(per_minute) * RATE_SHARE));
         Self {
             tolerances: tolerances.collect(),
-            gap: limit("read_rate_limit").map_or(Duration::ZERO, gap),
+            min_read_interval: limit("read_rate_limit").map_or(Duration::ZERO, gap),
             write_batch: batch.map_or(usize::MAX, |batch| batch as usize),
             write_gap: writes.map_or(Duration::ZERO, |writes| Duration::from_secs(60) / writes),
         }
@@ -129,7 +129,7 @@ mod tests {
         for (enabled, expected) in [(true, 2), (false, 0)] {
             let strict = json!({"enabled": enabled, "read_rate_limit": 600});
             let rules = Rules::of(&json!({"strict_mode_config": strict}));
-            assert_eq!(rules.gap.as_secs(), expected);
+            assert_eq!(rules.min_read_interval.as_secs(), expected);
         }
     }
 }

@@ -7,10 +7,10 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use planner::ids::PeerId;
-use planner::repair::content::Values;
+use planner::repair::content::ReplicaValues;
 use qdrant_api::PointId;
 
-use super::reader::Reader;
+use super::reader::PageReader;
 use super::{Replicas, largest_read};
 use crate::events;
 use crate::repair::saved_points::{Origin, Part, Reason, SavedPoint, today};
@@ -32,7 +32,7 @@ pub(super) struct Saver {
 
 impl Saver {
     /// Whether the store holds the value that this peer has for the point.
-    pub(crate) fn has(&self, (peer, reason): Saving, id: &PointId, values: &Values) -> bool {
+    pub(crate) fn has(&self, (peer, reason): Saving, id: &PointId, values: &ReplicaValues) -> bool {
         let saved = self.saved.get(&reason).zip(fingerprint(peer, id, values));
         saved.is_some_and(|(saved, fingerprint)| saved.contains(&fingerprint))
     }
@@ -40,10 +40,10 @@ impl Saver {
     /// Saves the values that a peer holds for `points`.
     pub(crate) async fn save(
         &mut self,
-        reader: &Reader,
+        reader: &PageReader,
         replicas: &Replicas,
         (peer, reason): Saving,
-        points: &[(&PointId, &Values)],
+        points: &[(&PointId, &ReplicaValues)],
     ) -> Result<()> {
         if self.began.take_if(|(day, _)| *day != today()).is_some() {
             self.saved.clear();
@@ -75,7 +75,7 @@ impl Saver {
             since: self.began.get_or_insert((today(), Timestamp::now())).1,
         };
         let (client, rules) = (
-            reader.internal(replicas, peer)?,
+            reader.internal_client(replicas, peer)?,
             reader.rules(replicas).await?,
         );
         let ids: Vec<_> = new.keys().cloned().collect();
@@ -84,8 +84,11 @@ impl Saver {
             let read = |count| client.replica_points(collection, id, ids.split_at(count).0);
             let (count, found) = largest_read(ids.len().min(reader.batch()), read).await?;
             let points = found.into_iter().filter_map(|point| {
-                let seen = new.get(&point.id)?.1.values().cloned().collect();
-                Some(SavedPoint { point, seen })
+                let replica_digests = new.get(&point.id)?.1.values().cloned().collect();
+                Some(SavedPoint {
+                    point,
+                    replica_digests,
+                })
             });
             let part = Part {
                 tolerances: rules.tolerances.clone(),
@@ -102,7 +105,7 @@ impl Saver {
             let done;
             (done, ids) = ids.split_at(count);
             saved.extend(done.iter().filter_map(|id| Some(new.get(id)?.0)));
-            tokio::time::sleep(rules.gap).await;
+            tokio::time::sleep(rules.min_read_interval).await;
         }
         if let Some(entry) = entry {
             let why = match reason {
@@ -120,7 +123,7 @@ impl Saver {
 }
 
 /// Identifies the value that `peer` holds for a point; `None` if it holds none.
-fn fingerprint(peer: PeerId, id: &PointId, values: &Values) -> Option<u64> {
+fn fingerprint(peer: PeerId, id: &PointId, values: &ReplicaValues) -> Option<u64> {
     let digest = values.get(&peer)?.as_ref()?;
     let mut hasher = DefaultHasher::new();
     (peer, id, digest.hash, &digest.floats).hash(&mut hasher);

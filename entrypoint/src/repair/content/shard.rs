@@ -15,8 +15,8 @@ use qdrant_api::PointId;
 use tokio::sync::watch;
 
 use super::ranges::{self, IdRange};
-use super::reader::Reader;
-use super::settle::{Page, Settler};
+use super::reader::PageReader;
+use super::repair_points::{Page, PointRepairer};
 use super::throttle::Priority;
 use super::{ContentVerifier, Replicas};
 use crate::config::RepairMode;
@@ -44,7 +44,7 @@ pub(super) struct Blocked {
 struct Round {
     replicas: Replicas,
     /// The id ranges that remain to be read, last first.
-    unread: Vec<IdRange>,
+    unreadable: Vec<IdRange>,
     /// The gaps between the replicas' clocks before the first page was read.
     gaps: Option<ClockGaps>,
     priority: Priority,
@@ -60,7 +60,7 @@ impl Round {
     fn new(replicas: Replicas, start: Option<PointId>, priority: Priority) -> Self {
         Self {
             replicas,
-            unread: IdRange::around(start),
+            unreadable: IdRange::around(start),
             gaps: None,
             priority,
             repaired: Tally::default(),
@@ -70,7 +70,7 @@ impl Round {
     }
 
     fn position(&self) -> Option<PointId> {
-        self.unread.last()?.from.clone()
+        self.unreadable.last()?.from.clone()
     }
 }
 
@@ -92,11 +92,11 @@ impl Unsettled {
 
     fn add(&mut self, page: Page) {
         let obstacle = page.obstacle();
-        if obstacle.is_none() && !page.left.differs() {
+        if obstacle.is_none() && !page.still_differing.differs() {
             return;
         }
         if !self.overlaps(&page.ids) {
-            self.tally.merge(&page.left);
+            self.tally.merge(&page.still_differing);
         }
         let obstacle = obstacle.map(|why| (page.ids.from.clone(), why));
         self.obstacle = self.obstacle.take().or(obstacle);
@@ -106,8 +106,8 @@ impl Unsettled {
 }
 
 struct Comparison {
-    reader: Reader,
-    settler: Settler,
+    reader: PageReader,
+    settler: PointRepairer,
     round: Round,
     /// When the first of the rounds began that have not read all ids yet.
     began: Instant,
@@ -122,14 +122,14 @@ pub(super) async fn verify(
     progress: watch::Sender<Progress>,
 ) {
     let mut suspicion = verifier.findings.suspicion(&shard);
-    let (priority, mut wake) = match verifier.is_doubted(&shard) {
+    let (priority, mut wake) = match verifier.is_suspect(&shard) {
         true => (Priority::Urgent, Instant::now()),
         false => (Priority::Routine, Instant::now() + verifier.soon()),
     };
     let position = progress.borrow().position.clone();
     let mut comparison = Comparison {
-        reader: Reader::new(Arc::clone(&verifier), shard.clone()),
-        settler: Settler::default(),
+        reader: PageReader::new(Arc::clone(&verifier), shard.clone()),
+        settler: PointRepairer::default(),
         round: Round::new(Replicas::new(), position, priority),
         began: wake,
         unsettled: Unsettled::default(),
@@ -169,7 +169,7 @@ impl Comparison {
     }
 
     fn begin_again(&mut self, replicas: Replicas, priority: Priority) {
-        if self.round.unread.is_empty() {
+        if self.round.unreadable.is_empty() {
             self.began = Instant::now();
         }
         let repaired = std::mem::take(&mut self.round.repaired);
@@ -185,7 +185,7 @@ impl Comparison {
         let (now, replicas) = (Instant::now(), self.round.replicas.clone());
         let has_unsettled = !self.unsettled.ranges.is_empty();
         let needs_recheck =
-            has_unsettled || (self.round.unread.is_empty() && self.round.repaired.differs());
+            has_unsettled || (self.round.unreadable.is_empty() && self.round.repaired.differs());
         self.reader.priority = self.round.priority;
         if self.round.gaps.is_none() {
             self.reader.read_clocks(&replicas).await?;
@@ -200,7 +200,7 @@ impl Comparison {
             }
             self.publish();
             rechecked?;
-        } else if let Some(range) = self.round.unread.last().cloned() {
+        } else if let Some(range) = self.round.unreadable.last().cloned() {
             self.scan(&replicas, &range).await?;
         } else if !has_unsettled && !self.round.is_reported {
             return self.conclude(&replicas, suspicion).await;
@@ -229,10 +229,10 @@ impl Comparison {
                 rest
             }
         };
-        self.round.unread.pop();
-        self.round.unread.extend(rest);
-        if self.round.unread.is_empty() {
-            let Reader {
+        self.round.unreadable.pop();
+        self.round.unreadable.extend(rest);
+        if self.round.unreadable.is_empty() {
+            let PageReader {
                 verifier, shard, ..
             } = &self.reader;
             self.next_recheck = Instant::now() + verifier.soon();
@@ -243,7 +243,7 @@ impl Comparison {
                 compared.and_modify(|at| *at = Instant::now());
             });
         }
-        if !identical || self.round.unread.is_empty() {
+        if !identical || self.round.unreadable.is_empty() {
             self.publish();
         }
         self.advanced();
@@ -259,7 +259,7 @@ impl Comparison {
                 (page, rest) = self.settle(replicas, &range, false).await?;
                 unsettled.add(page);
                 // Otherwise this would hide a scan that is stuck.
-                if self.round.unread.is_empty() {
+                if self.round.unreadable.is_empty() {
                     self.advanced();
                 }
             }
@@ -269,7 +269,7 @@ impl Comparison {
             unsettled.tally = std::mem::take(&mut self.unsettled.tally);
         }
         self.unsettled = unsettled;
-        if self.round.unread.is_empty() {
+        if self.round.unreadable.is_empty() {
             self.round.repaired = Tally::default();
         }
         Ok(())
@@ -288,9 +288,9 @@ impl Comparison {
         if found.differs() && !(is_known && self.unsettled.tally.differs()) {
             self.raise_alarm(&found);
         }
-        let page = (self.settler).settle(&mut self.reader, replicas, ids, points);
+        let page = (self.settler).repair_points(&mut self.reader, replicas, ids, points);
         let page = page.await;
-        if page.repaired.differs() && !self.round.unread.is_empty() {
+        if page.repaired.differs() && !self.round.unreadable.is_empty() {
             self.round.repaired.merge(&page.repaired);
             self.round.priority = Priority::Urgent;
         }
@@ -316,7 +316,7 @@ impl Comparison {
             for (peer, ticks) in missed {
                 let ticks = ticks.into_iter();
                 let ticks = ticks.map(|((writer, clock), tick)| ((writer.0, clock), tick));
-                let client = self.reader.internal(replicas, peer)?;
+                let client = self.reader.internal_client(replicas, peer)?;
                 (client.advance_clocks(&shard.collection.0, shard.shard.0, &ticks.collect()))
                     .await?;
             }
@@ -325,7 +325,7 @@ impl Comparison {
             let equal = replicas.keys().map(|peer| (*peer, None));
             verifier.findings.mark(&shard, equal.collect());
             self.round.is_reported = true;
-            self.settler = Settler::default();
+            self.settler = PointRepairer::default();
         }
         Ok(Instant::now())
     }

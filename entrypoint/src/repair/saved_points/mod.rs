@@ -119,7 +119,8 @@ pub(crate) struct Part {
 pub(crate) struct SavedPoint {
     pub point: WholePoint,
     /// The point's digest on each replica at that time.
-    pub seen: Vec<Option<PointDigest>>,
+    #[serde(rename = "seen")]
+    pub replica_digests: Vec<Option<PointDigest>>,
 }
 
 /// The values that were saved from one replica for one reason in one repair.

@@ -144,8 +144,12 @@ async fn put_batch(
     let digest = |point: &WholePoint| (point.id.clone(), digest::digest(point, &part.tolerances));
     let current: BTreeMap<_, _> = current.iter().map(digest).collect();
     let mut writes = Vec::new();
-    for SavedPoint { point, seen } in points.iter().take(count) {
-        let named = if request.overwrite || may_put_back(seen, current.get(&point.id)) {
+    for SavedPoint {
+        point,
+        replica_digests,
+    } in points.iter().take(count)
+    {
+        let named = if request.overwrite || may_put_back(replica_digests, current.get(&point.id)) {
             writes.push(point);
             &mut outcome.restored_ids
         } else {

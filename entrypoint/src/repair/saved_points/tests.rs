@@ -39,7 +39,7 @@ fn part(ids: std::ops::Range<u64>) -> Part {
             payload: json!({"text": "confidential"}),
             vector: json!([0.5]),
         },
-        seen: vec![None],
+        replica_digests: vec![None],
     };
     Part {
         tolerances: Tolerances::new(),

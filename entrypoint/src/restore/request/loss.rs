@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
 
-use super::{RequestError, RestoreRequests, Taken, conflict};
-use crate::log::chain;
+use super::{AcceptedRequest, RequestError, RestoreRequests, conflict};
+use crate::log::error_chain;
 use crate::qdrant::metadata;
 
 /// The time for counting the points of all collections. A broken collection must not delay its own restore.
@@ -21,9 +21,9 @@ const CONCURRENT_COUNTS: usize = 4;
 
 /// The response of `POST /v1/restores`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct RestoreResponse {
     #[serde(flatten)]
-    pub taken: Taken,
+    pub accepted: AcceptedRequest,
     /// Only a dry run has this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<DeletedCollection>,
@@ -40,10 +40,10 @@ pub(crate) struct DeletedCollection {
 
 /// The existing collections that the job deletes at its end.
 pub(super) fn replaced(job: &RestoreJob) -> impl Iterator<Item = &CollectionName> {
-    let pieces = job.pieces.values();
+    let pieces = job.collections.values();
     pieces
-        .filter(|piece| matches!(piece.then, NameChange::Replace { .. }))
-        .map(|piece| piece.subject())
+        .filter(|piece| matches!(piece.name_change, NameChange::Replace { .. }))
+        .map(|piece| piece.existing_name())
 }
 
 /// Fails if `lost` has a collection that the operator does not expect to lose.
@@ -69,11 +69,11 @@ impl RestoreRequests {
     /// The collections that `taken` would delete, with their points.
     pub(crate) async fn deletes(
         &self,
-        taken: &Taken,
+        taken: &AcceptedRequest,
     ) -> Result<Vec<DeletedCollection>, RequestError> {
         let names: Vec<CollectionName> = match taken {
-            Taken::Job(job) => replaced(job).cloned().collect(),
-            Taken::Wish(decision) => self.cleared_by(decision).await?,
+            AcceptedRequest::Job(job) => replaced(job).cloned().collect(),
+            AcceptedRequest::Decision(decision) => self.cleared_by(decision).await?,
         };
         let deadline = Instant::now() + COUNT_TIMEOUT;
         let counted = stream::iter(names).map(|name| self.counted(name, deadline));
@@ -95,7 +95,7 @@ impl RestoreRequests {
             .into_keys()
             .filter(|name| existing.contains(&name.0));
         Ok(created
-            .filter(|name| decision.lost.contains(name))
+            .filter(|name| decision.lost_collections.contains(name))
             .collect())
     }
 
@@ -103,7 +103,7 @@ impl RestoreRequests {
         let points = match timeout_at(deadline, self.qdrant.count(&name.0, false, None)).await {
             Ok(Ok(points)) => Some(points),
             Ok(Err(error)) => {
-                tracing::debug!("Cannot count the points of {name}: {}", chain(&error));
+                tracing::debug!("Cannot count the points of {name}: {}", error_chain(&error));
                 None
             }
             Err(_elapsed) => None,

@@ -10,19 +10,20 @@ mod source_backup;
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use planner::backup::catalog::KnownBackup;
+use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
+use planner::backup::restore::capacity::check_capacity;
 use planner::backup::restore::choose::unexplained_losses;
-use planner::backup::restore::decision::{self, DecidedRestore, RestoreDecision};
+use planner::backup::restore::decision::{self, RestoreChoice, RestoreDecision};
 use planner::backup::restore::deleted_collections;
-use planner::backup::restore::everything;
+use planner::backup::restore::disaster_recovery;
 use planner::backup::restore::job;
-pub use planner::backup::restore::request::RestoreRequest as Ask;
+pub use planner::backup::restore::request::RestoreRequest;
 use planner::backup::restore::request::{
-    ExistingCollections, Refusal, job_collections, meant, named_backup, newest_backup, opens,
+    ExistingCollections, Refusal, check_qdrant_version, job_collections, named_backup,
+    newest_backup, resolve_collection,
 };
-use planner::backup::restore::room::check_room;
-use planner::capacity::Level;
+use planner::capacity::Usage;
 use planner::ids::{StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -35,13 +36,13 @@ use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::loss::{Answer, DeletedCollection};
+pub(crate) use self::loss::{DeletedCollection, RestoreResponse};
 use super::foreign_data;
 use super::sources::RestoreSources;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, now};
 use crate::config::{Config, RepairMode};
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
 use crate::runtime::pause;
@@ -55,7 +56,7 @@ const MAX_OWNER_BYTES: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = CancelRestore)]
 #[serde(deny_unknown_fields)]
-pub struct CallOff {
+pub struct CancelRestore {
     /// The operator who cancels the restore.
     pub owner: String,
 }
@@ -63,19 +64,20 @@ pub struct CallOff {
 /// The record that an accepted request wrote, or would write in a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Taken {
+pub enum AcceptedRequest {
     /// A manual restore into a serving cluster.
     Job(RestoreJob),
     /// A decision to use a specific backup or to accept data loss.
-    Wish(RestoreDecision),
+    #[serde(rename = "wish")]
+    Decision(RestoreDecision),
 }
 
-impl Taken {
+impl AcceptedRequest {
     /// A one-line description of the accepted restore request, for the log.
     pub(crate) fn summary(&self) -> String {
         match self {
             Self::Job(job) => {
-                let names: Vec<_> = job.pieces.keys().map(ToString::to_string).collect();
+                let names: Vec<_> = job.collections.keys().map(ToString::to_string).collect();
                 format!(
                     "{} requested a restore of {} from backup {}{}",
                     job.by,
@@ -84,15 +86,21 @@ impl Taken {
                     job.in_store()
                 )
             }
-            Self::Wish(RestoreDecision { by, what, lost, .. }) => {
-                let lost: Vec<_> = lost.iter().map(ToString::to_string).collect();
-                let lost = lost.join(", ");
-                match what {
-                    DecidedRestore::Use(backup) => format!(
-                        "{by} chose backup {backup} for disaster recovery; lost collections: [{lost}]"
+            Self::Decision(RestoreDecision {
+                by,
+                choice,
+                lost_collections,
+                ..
+            }) => {
+                let lost_collections: Vec<_> =
+                    lost_collections.iter().map(ToString::to_string).collect();
+                let lost_collections = lost_collections.join(", ");
+                match choice {
+                    RestoreChoice::UseBackup(backup) => format!(
+                        "{by} chose backup {backup} for disaster recovery; lost collections: [{lost_collections}]"
                     ),
-                    DecidedRestore::AcceptLoss => {
-                        format!("{by} accepted data loss; lost collections: [{lost}]")
+                    RestoreChoice::AcceptLoss => {
+                        format!("{by} accepted data loss; lost collections: [{lost_collections}]")
                     }
                 }
             }
@@ -106,7 +114,8 @@ impl Taken {
 pub struct Progress {
     /// The disaster recovery that started this generation.
     #[schema(value_type = Option<Object>)]
-    pub everything: Option<RestoreProgress>,
+    #[serde(rename = "everything")]
+    pub disaster_recovery: Option<RestoreProgress>,
     /// The most recent manual restore.
     #[schema(value_type = Option<Object>)]
     pub job: Option<RestoreJob>,
@@ -151,7 +160,7 @@ pub enum RequestError {
     Conflict(String),
     /// Required state is temporarily unreadable.
     #[error("{0}")]
-    Unread(String),
+    Unreadable(String),
     /// Qdrant did not list its collections or aliases, or did not count points.
     #[error("cannot query Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
@@ -167,7 +176,7 @@ impl RequestError {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Conflict(_) => StatusCode::CONFLICT,
-            Self::Unread(_) | Self::Qdrant(_) | Self::Metadata(_) => {
+            Self::Unreadable(_) | Self::Qdrant(_) | Self::Metadata(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         }
@@ -188,7 +197,7 @@ impl From<Refusal> for RequestError {
             Refusal::Invalid(why) => Self::Invalid(why),
             Refusal::NotFound(why) => Self::NotFound(why),
             Refusal::Conflict(why) => Self::Conflict(why),
-            Refusal::Unread(why) => Self::Unread(why),
+            Refusal::Unreadable(why) => Self::Unreadable(why),
         }
     }
 }
@@ -209,7 +218,7 @@ pub struct LocalView {
     /// A member task whose version is too old to restore from another cluster's store, if there is one.
     pub outdated_member: Option<TaskId>,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
-    pub disks: Vec<Option<Level>>,
+    pub disks: Vec<Option<Usage>>,
 }
 
 /// Handles restore requests for the control port.
@@ -239,15 +248,15 @@ impl RestoreRequests {
     ///
     /// # Errors
     /// The request is invalid or conflicts with the current state, or the result of the write is unknown.
-    pub async fn take(
+    pub async fn submit(
         &self,
-        ask: Ask,
+        request: RestoreRequest,
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
-    ) -> Result<Taken, RequestError> {
-        let by = owner(&ask.owner)?;
-        ask.makes_sense()?;
-        if self.dry_run && !ask.dry_run {
+    ) -> Result<AcceptedRequest, RequestError> {
+        let by = owner(&request.owner)?;
+        request.validate()?;
+        if self.dry_run && !request.dry_run {
             return conflict("restores are disabled because ENTRYPOINT_REPAIR is dry-run");
         }
         if let Some(pause) = pause::read(&self.qdrant).await? {
@@ -256,36 +265,40 @@ impl RestoreRequests {
                 "paused by {owner}: {reason}; run `entrypoint resume` first"
             ));
         }
-        let at =
-            now().ok_or_else(|| RequestError::Unread("system time is out of range".to_owned()))?;
-        if !ask.dry_run {
+        let at = now()
+            .ok_or_else(|| RequestError::Unreadable("system time is out of range".to_owned()))?;
+        if !request.dry_run {
             // A task that has just joined may not know yet that disaster recovery is in progress.
             self.catch_up().await?;
         }
         let everything = metadata::RESTORE.read(&self.qdrant).await?;
         if let Some(record) = everything.filter(|record| !record.finished) {
-            let decision = self.decide(&ask, record, &here, by, at).await?;
-            return self.record_decision(&ask, decision, expected_lost).await;
+            let decision = self.decide(&request, record, &here, by, at).await?;
+            return self
+                .record_decision(&request, decision, expected_lost)
+                .await;
         }
-        if ask.accept_loss {
+        if request.accept_loss {
             let decision = self.accept_earlier_loss(&here, by, at).await?;
-            return self.record_decision(&ask, decision, expected_lost).await;
+            return self
+                .record_decision(&request, decision, expected_lost)
+                .await;
         }
         if !self.url_recovery {
             return conflict(
                 "Qdrant is not allowed to download snapshots (QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY is false): remove that variable from the task definition for the duration of the restore",
             );
         }
-        if let Some(job) = self.job().await?.filter(|job| !job.is_over()) {
+        if let Some(job) = self.job().await?.filter(|job| !job.has_ended()) {
             return conflict(format!(
                 "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --cancel`",
                 job.backup, job.by, job.at
             ));
         }
         let existing = self.existing().await?;
-        let (manifest, source) = match &ask.from {
-            Some(url) => self.manifest_in_other_store(url, &ask, &here).await?,
-            None => (self.manifest(&ask, &here, &existing).await?, None),
+        let (manifest, source) = match &request.from {
+            Some(url) => self.manifest_in_other_store(url, &request, &here).await?,
+            None => (self.manifest(&request, &here, &existing).await?, None),
         };
         let job = RestoreJob {
             format: FORMAT,
@@ -294,16 +307,16 @@ impl RestoreRequests {
             at,
             backup: manifest.backup,
             source,
-            pieces: job_collections(&ask, &manifest, &existing)?,
-            tries: 0,
+            collections: job_collections(&request, &manifest, &existing)?,
+            attempts: 0,
             state: RestoreJobState::Running,
         };
         loss::ensure_expected(loss::replaced(&job), expected_lost)?;
-        check_room(&job, &manifest, &here.disks)?;
-        if !ask.dry_run {
+        check_capacity(&job, &manifest, &here.disks)?;
+        if !request.dry_run {
             // Reading the store takes time, so check again for a concurrent request.
             self.catch_up().await?;
-            if let Some(other) = self.job().await?.filter(|job| !job.is_over()) {
+            if let Some(other) = self.job().await?.filter(|job| !job.has_ended()) {
                 return conflict(format!(
                     "{} requested another restore first, at {}",
                     other.by, other.at
@@ -318,7 +331,7 @@ impl RestoreRequests {
                 ));
             }
         }
-        Ok(Taken::Job(job))
+        Ok(AcceptedRequest::Job(job))
     }
 
     async fn existing(&self) -> Result<ExistingCollections, RequestError> {
@@ -342,16 +355,16 @@ impl RestoreRequests {
     /// Handles a request that arrives during disaster recovery.
     async fn decide(
         &self,
-        ask: &Ask,
+        request: &RestoreRequest,
         record: RestoreProgress,
         here: &LocalView,
         by: String,
         at: Utc,
     ) -> Result<RestoreDecision, RequestError> {
-        let beside = ask.collection.is_some() || ask.switch || ask.replace;
-        let what = match (ask.backup, ask.accept_loss) {
-            (Some(backup), false) if !beside => DecidedRestore::Use(backup),
-            (None, true) => DecidedRestore::AcceptLoss,
+        let beside = request.collection.is_some() || request.switch_alias || request.replace;
+        let choice = match (request.backup, request.accept_loss) {
+            (Some(backup), false) if !beside => RestoreChoice::UseBackup(backup),
+            (None, true) => RestoreChoice::AcceptLoss,
             _ => {
                 return conflict(
                     "disaster recovery is in progress: until it finishes, the only accepted requests are --backup ID alone, which switches to that backup, and --accept-loss",
@@ -363,14 +376,14 @@ impl RestoreRequests {
             generation: record.generation.clone(),
             by,
             at,
-            what,
-            lost: BTreeSet::new(),
+            choice,
+            lost_collections: BTreeSet::new(),
         };
         let done = record.collections.iter();
         let done = done.filter(|(_, at)| matches!(at, records::CollectionProgress::Done { .. }));
         let mut kept: BTreeSet<_> = done.map(|(name, _)| name.clone()).collect();
         let catalog = self.backups(here).await;
-        if let DecidedRestore::Use(backup) = what {
+        if let RestoreChoice::UseBackup(backup) = choice {
             if !matches!(self.backup_store.deletion(backup).await, Ok(None)) {
                 return conflict(format!(
                     "backup {backup} is being deleted, or its deletion status is unreadable"
@@ -382,14 +395,14 @@ impl RestoreRequests {
             }
             let oldest = here.oldest_qdrant.known().map(String::as_str);
             let made_by = &manifest.source.qdrant;
-            if !ask.newer_qdrant && is_older(oldest, Some(made_by)) != Some(false) {
-                let seen = catalog.as_ref().map_or(&[][..], BackupCatalog::seen);
+            if !request.newer_qdrant && is_older(oldest, Some(made_by)) != Some(false) {
+                let seen = catalog.as_ref().map_or(&[][..], BackupCatalog::backups);
                 match seen
                     .iter()
                     .find(|seen| seen.id == backup)
-                    .and_then(KnownBackup::contents)
+                    .and_then(CatalogedBackup::contents)
                 {
-                    Some(contents) => opens(backup, contents, ask)?,
+                    Some(contents) => check_qdrant_version(backup, contents, request)?,
                     None => {
                         return conflict(format!(
                             "backup {backup} was created by Qdrant {made_by}, and the running version may not be able to \
@@ -398,7 +411,7 @@ impl RestoreRequests {
                     }
                 }
             }
-            let begun = everything::begun(&record, &manifest)
+            let begun = disaster_recovery::with_backup(&record, &manifest)
                 .collections
                 .into_iter();
             let pending = begun.filter(|(_, at)| *at == records::CollectionProgress::Pending);
@@ -407,15 +420,15 @@ impl RestoreRequests {
         // If backups are unreadable, the store may be lost. Record the request: the leader checks it again.
         if decision::effect_of(&record, &decision) == decision::DecisionEffect::Accept
             && let Ok(catalog) = &catalog
-            && let Err(why) = decision::may_start_empty(&record, catalog.seen())
+            && let Err(why) = decision::may_start_empty(&record, catalog.backups())
             && foreign_data::find(&self.qdrant, &record).await?.is_none()
         {
             return conflict(why);
         }
-        decision.lost = match catalog {
-            Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),
+        decision.lost_collections = match catalog {
+            Ok(catalog) => deleted_collections::lost_if_only_restoring(catalog.backups(), &kept),
             // The store may be permanently lost, so do not wait for it.
-            Err(RequestError::Unread(why)) => {
+            Err(RequestError::Unreadable(why)) => {
                 tracing::warn!(
                     "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
                 );
@@ -428,7 +441,7 @@ impl RestoreRequests {
             .collections
             .keys()
             .filter(|name| !kept.contains(name));
-        decision.lost.extend(unrestored.cloned());
+        decision.lost_collections.extend(unrestored.cloned());
         if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &decision) {
             return conflict(why);
         }
@@ -438,17 +451,17 @@ impl RestoreRequests {
     /// Writes the operator's restore decision to the cluster metadata, unless this is a dry run.
     async fn record_decision(
         &self,
-        ask: &Ask,
+        request: &RestoreRequest,
         decision: RestoreDecision,
         expected_lost: Option<&BTreeSet<CollectionName>>,
-    ) -> Result<Taken, RequestError> {
-        loss::ensure_expected(&decision.lost, expected_lost)?;
-        if !ask.dry_run {
+    ) -> Result<AcceptedRequest, RequestError> {
+        loss::ensure_expected(&decision.lost_collections, expected_lost)?;
+        if !request.dry_run {
             metadata::RESTORE_DECISION
                 .write(&self.qdrant, &decision)
                 .await?;
         }
-        Ok(Taken::Wish(decision))
+        Ok(AcceptedRequest::Decision(decision))
     }
 
     /// Accepts the loss of collections that existed in earlier generations and whose deletion was never recorded. The
@@ -462,9 +475,9 @@ impl RestoreRequests {
         self.catch_up().await?;
         let formed = metadata::CLUSTER_IDENTITY.read(&self.qdrant).await?;
         let formed = formed
-            .ok_or_else(|| RequestError::Unread("the cluster has not formed yet".to_owned()))?;
-        let lost = unexplained_losses(self.backups(here).await?.seen());
-        if lost.is_empty() {
+            .ok_or_else(|| RequestError::Unreadable("the cluster has not formed yet".to_owned()))?;
+        let lost_collections = unexplained_losses(self.backups(here).await?.backups());
+        if lost_collections.is_empty() {
             return conflict(
                 "there is no loss to accept: no disaster recovery is in progress, and no collection is missing from the newest backup",
             );
@@ -474,8 +487,8 @@ impl RestoreRequests {
             generation: formed.generation,
             by,
             at,
-            what: DecidedRestore::AcceptLoss,
-            lost,
+            choice: RestoreChoice::AcceptLoss,
+            lost_collections,
         })
     }
 
@@ -483,7 +496,7 @@ impl RestoreRequests {
     ///
     /// # Errors
     /// No manual restore is running, or the result of the write is unknown.
-    pub async fn call_off(&self, by: &str) -> Result<RestoreJob, RequestError> {
+    pub async fn cancel(&self, by: &str) -> Result<RestoreJob, RequestError> {
         let by = owner(by)?;
         let none = || RequestError::NotFound("no manual restore is running".to_owned());
         self.catch_up().await?;
@@ -493,7 +506,7 @@ impl RestoreRequests {
         let now = self.job().await?.filter(|now| now.token == after.token);
         match now {
             // The cancellation is either recorded or already carried out.
-            Some(now) if now.is_over() || now.state == after.state => Ok(now),
+            Some(now) if now.has_ended() || now.state == after.state => Ok(now),
             _ => {
                 conflict("a concurrent update of the restore overwrote the cancellation: try again")
             }
@@ -503,7 +516,7 @@ impl RestoreRequests {
     /// Waits until the local Qdrant has applied all committed entries, so that the next read is not stale.
     async fn catch_up(&self) -> Result<(), RequestError> {
         let probed = probe_commit(&self.qdrant).await;
-        probed.map_err(|error| RequestError::Unread(chain(&error)))
+        probed.map_err(|error| RequestError::Unreadable(error_chain(&error)))
     }
 
     /// Returns the progress of disaster recovery and of the latest manual restore.
@@ -512,7 +525,7 @@ impl RestoreRequests {
     /// A record is unreadable.
     pub async fn progress(&self) -> Result<Progress, RequestError> {
         Ok(Progress {
-            everything: metadata::RESTORE.read(&self.qdrant).await?,
+            disaster_recovery: metadata::RESTORE.read(&self.qdrant).await?,
             job: self.job().await?,
         })
     }
@@ -527,21 +540,21 @@ impl RestoreRequests {
     /// The manifest of the requested backup, or of the newest backup that has the requested collections.
     async fn manifest(
         &self,
-        ask: &Ask,
+        request: &RestoreRequest,
         here: &LocalView,
         existing: &ExistingCollections,
     ) -> Result<BackupManifest, RequestError> {
         let mut catalog = self.backups(here).await?;
-        if ask.newer_qdrant {
+        if request.newer_qdrant {
             catalog.take_newer();
         }
-        let ask = &Ask {
-            collection: self.name_in_backups(ask, &catalog, existing).await?,
-            ..ask.clone()
+        let request = &RestoreRequest {
+            collection: self.name_in_backups(request, &catalog, existing).await?,
+            ..request.clone()
         };
-        let backup = match ask.backup {
-            Some(backup) => named_backup(catalog.seen(), backup, ask)?,
-            None => newest_backup(catalog.seen(), ask)?,
+        let backup = match request.backup {
+            Some(backup) => named_backup(catalog.backups(), backup, request)?,
+            None => newest_backup(catalog.backups(), request)?,
         };
         self.read(backup).await
     }
@@ -550,24 +563,24 @@ impl RestoreRequests {
     /// restore the original name is an alias, so later backups list the collection under another name.
     async fn name_in_backups(
         &self,
-        ask: &Ask,
+        request: &RestoreRequest,
         backups: &BackupCatalog,
         existing: &ExistingCollections,
     ) -> Result<Option<CollectionName>, RequestError> {
-        let Some(name) = &ask.collection else {
+        let Some(name) = &request.collection else {
             return Ok(None);
         };
         let made = backups
-            .seen()
+            .backups()
             .iter()
             .rev()
             .filter(|seen| seen.contents().is_some());
         let made: Vec<_> = made
             .map(|seen| seen.id)
-            .filter(|id| ask.backup.is_none_or(|named| named == *id))
+            .filter(|id| request.backup.is_none_or(|named| named == *id))
             .collect();
         for backup in made {
-            if let Some(entry) = meant(name, &self.read(backup).await?, existing) {
+            if let Some(entry) = resolve_collection(name, &self.read(backup).await?, existing) {
                 return Ok(Some(entry.name.clone()));
             }
         }
@@ -576,21 +589,21 @@ impl RestoreRequests {
 
     /// Reads the catalog of all backups from the store.
     async fn backups(&self, here: &LocalView) -> Result<BackupCatalog, RequestError> {
-        let unnamed = || RequestError::Unread(STORE_ID_UNKNOWN.to_owned());
+        let unnamed = || RequestError::Unreadable(STORE_ID_UNKNOWN.to_owned());
         let ours = here.store.as_ref().ok_or_else(unnamed)?;
         let running = here.oldest_qdrant.known().map_or(UNKNOWN, String::as_str);
         let catalog = BackupCatalog::read(&self.backup_store, ours, running).await;
-        catalog.map_err(|error| RequestError::Unread(format!("{error:#}")))
+        catalog.map_err(|error| RequestError::Unreadable(format!("{error:#}")))
     }
 
     async fn read(&self, backup: BackupId) -> Result<BackupManifest, RequestError> {
         match self.backup_store.manifest(backup).await {
-            RecordRead::Good(manifest) => Ok(manifest),
+            RecordRead::Valid(manifest) => Ok(manifest),
             RecordRead::Absent => Err(RequestError::NotFound(format!(
                 "backup {backup} does not exist or has no manifest"
             ))),
-            RecordRead::Refused(why) => conflict(why.to_string()),
-            RecordRead::Unread(why) => Err(RequestError::Unread(why)),
+            RecordRead::Invalid(why) => conflict(why.to_string()),
+            RecordRead::Unreadable(why) => Err(RequestError::Unreadable(why)),
         }
     }
 }
@@ -623,7 +636,7 @@ mod tests {
             (Refusal::Invalid(why()), StatusCode::BAD_REQUEST),
             (Refusal::NotFound(why()), StatusCode::NOT_FOUND),
             (Refusal::Conflict(why()), StatusCode::CONFLICT),
-            (Refusal::Unread(why()), StatusCode::SERVICE_UNAVAILABLE),
+            (Refusal::Unreadable(why()), StatusCode::SERVICE_UNAVAILABLE),
         ] {
             let error = RequestError::from(refusal.clone());
             assert_eq!(

@@ -1,12 +1,12 @@
 //! Chooses the backup for a restore request that names another cluster's store in `from`. That store's catalog is read
 //! for each request and is not cached.
 
-use planner::backup::restore::other_store::{ensure_supported, located};
+use planner::backup::restore::other_store::{ensure_supported, with_store_url};
 use planner::backup::restore::request::ExistingCollections;
 use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
 
-use super::{Ask, LocalView, RequestError, RestoreRequests};
+use super::{LocalView, RequestError, RestoreRequest, RestoreRequests};
 use crate::restore::sources::OtherStore;
 
 const CHECK_NAMES: &str =
@@ -17,17 +17,17 @@ impl RestoreRequests {
     pub(super) async fn manifest_in_other_store(
         &self,
         url: &str,
-        ask: &Ask,
+        request: &RestoreRequest,
         here: &LocalView,
     ) -> Result<(BackupManifest, Option<SourceStore>), RequestError> {
         let store = self.sources.open(url)?;
-        let at = |why: String| located(store.backups.describe(), &why);
-        match self.choose(&store, ask, here).await {
+        let at = |why: String| with_store_url(store.backups.describe(), &why);
+        match self.choose(&store, request, here).await {
             Ok((manifest, source)) => Ok((manifest, Some(source))),
             Err(RequestError::Invalid(why)) => Err(RequestError::Invalid(at(why))),
             Err(RequestError::NotFound(why)) => Err(RequestError::NotFound(at(why))),
             Err(RequestError::Conflict(why)) => Err(RequestError::Conflict(at(why))),
-            Err(RequestError::Unread(why)) => Err(RequestError::Unread(at(why))),
+            Err(RequestError::Unreadable(why)) => Err(RequestError::Unreadable(at(why))),
             Err(other) => Err(other),
         }
     }
@@ -35,11 +35,11 @@ impl RestoreRequests {
     async fn choose(
         &self,
         store: &OtherStore,
-        ask: &Ask,
+        request: &RestoreRequest,
         here: &LocalView,
     ) -> Result<(BackupManifest, SourceStore), RequestError> {
         ensure_supported(here.outdated_member.as_ref())?;
-        let source = store.identify().await?;
+        let source = store.read_store_id().await?;
         let reader = Self {
             backup_store: store.backups.clone(),
             ..self.clone()
@@ -51,12 +51,12 @@ impl RestoreRequests {
         // This cluster's aliases do not apply to the collections of another cluster.
         let no_aliases = ExistingCollections::default();
         let not_found = |why| RequestError::NotFound(format!("{why}; {CHECK_NAMES}"));
-        let chosen = match reader.manifest(ask, &there, &no_aliases).await {
+        let chosen = match reader.manifest(request, &there, &no_aliases).await {
             Err(RequestError::NotFound(why)) => return Err(not_found(why)),
             other => other?,
         };
         let backup = chosen.backup;
-        if let Some(name) = &ask.collection
+        if let Some(name) = &request.collection
             && chosen.named(&name.0).is_none()
         {
             return Err(not_found(format!(

@@ -9,8 +9,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use planner::backup::restore::decision::{DECISION_KEY, DecidedRestore, RestoreDecision};
-use planner::backup::restore::everything;
+use planner::backup::restore::decision::{DECISION_KEY, RestoreChoice, RestoreDecision};
+use planner::backup::restore::disaster_recovery;
 use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
 use planner::records::{FORMAT, RESTORE_KEY, RestoreProgress};
@@ -24,13 +24,15 @@ use tokio::sync::watch;
 use crate::api::control_port::tests::{config, shared_status};
 use crate::backup::tests::sample::{self, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::platform::discovery::{Ports, Prober};
 use crate::restore::Restorer;
-use crate::restore::request::{Ask, LocalView, RequestError, RestoreRequests, Taken};
+use crate::restore::request::{
+    AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests,
+};
 use crate::restore::sources::RestoreSources;
 use crate::runtime::leader::{LeaderContext, LeaderJob};
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, Gate};
 use crate::store::{Created, Op};
 
@@ -101,15 +103,15 @@ pub(crate) fn leader() -> LeaderContext {
             zone: None,
             voter: true,
             uri: String::new(),
-            leaving: false,
+            draining: false,
             task: None,
             details: Default::default(),
         },
         peers: BTreeMap::new(),
         waiting_tasks: BTreeMap::new(),
-        wanted_revision: None,
+        desired_revision: None,
         deployment: None,
-        wanted_tasks: 3,
+        desired_tasks: 3,
         from_ecs: false,
         at_capacity: false,
         restoring: true,
@@ -127,17 +129,17 @@ fn intact() -> BackupManifest {
 }
 
 fn waiting() -> RestoreProgress {
-    everything::empty(intact().source.generation)
+    disaster_recovery::initial_progress(intact().source.generation)
 }
 
-fn decision(what: DecidedRestore) -> RestoreDecision {
+fn decision(choice: RestoreChoice) -> RestoreDecision {
     RestoreDecision {
         format: FORMAT,
         generation: waiting().generation,
         by: "operator".to_owned(),
         at: sample::now(),
-        what,
-        lost: Default::default(),
+        choice,
+        lost_collections: Default::default(),
     }
 }
 
@@ -146,7 +148,7 @@ pub(crate) struct Recovery {
     bench: Bench,
     keys: Keys,
     requests: RestoreRequests,
-    status: watch::Receiver<SharedStatus>,
+    status: watch::Receiver<SharedState>,
 }
 
 impl Recovery {
@@ -179,14 +181,17 @@ impl Recovery {
     /// A recovery with a stored `--accept-loss` that no task has checked, as an earlier release leaves it.
     async fn requested(counts: Counts) -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(counts).await;
-        recovery.put(DECISION_KEY, &decision(DecidedRestore::AcceptLoss));
+        recovery.put(DECISION_KEY, &decision(RestoreChoice::AcceptLoss));
         (recovery, restorer)
     }
 
     /// A recovery that has chosen the backup and restored nothing yet.
     pub(crate) async fn begun() -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(UNCOUNTED).await;
-        recovery.put(RESTORE_KEY, &everything::begun(&waiting(), &intact()));
+        recovery.put(
+            RESTORE_KEY,
+            &disaster_recovery::with_backup(&waiting(), &intact()),
+        );
         (recovery, restorer)
     }
 
@@ -199,11 +204,11 @@ impl Recovery {
         self.keys.lock().unwrap().insert(key.to_owned(), value);
     }
 
-    async fn request(&self) -> Result<Taken, RequestError> {
-        let ask = Ask {
+    async fn request(&self) -> Result<AcceptedRequest, RequestError> {
+        let request = RestoreRequest {
             owner: "operator".to_owned(),
             accept_loss: true,
-            ..Ask::default()
+            ..RestoreRequest::default()
         };
         let here = LocalView {
             store: Some("store".into()),
@@ -211,13 +216,13 @@ impl Recovery {
             outdated_member: None,
             disks: Vec::new(),
         };
-        self.requests.take(ask, here, None).await
+        self.requests.submit(request, here, None).await
     }
 
-    fn stored_request(&self) -> Option<DecidedRestore> {
+    fn stored_request(&self) -> Option<RestoreChoice> {
         let value = self.keys.lock().unwrap().get(DECISION_KEY).cloned()?;
         let stored: RestoreDecision = serde_json::from_value(value).unwrap();
-        Some(stored.what)
+        Some(stored.choice)
     }
 
     fn is_accepted(&self) -> bool {
@@ -244,7 +249,7 @@ async fn a_request_is_not_stored_if_the_cluster_is_empty_or_may_be() {
         let (recovery, _) = Recovery::new(counts).await;
         let error = recovery.request().await.unwrap_err();
         assert_eq!(error.code(), code, "{error}");
-        assert!(chain(&error).contains(expected), "{error:?}");
+        assert!(error_chain(&error).contains(expected), "{error:?}");
         assert_eq!(recovery.stored_request(), None);
     }
 }
@@ -265,9 +270,12 @@ async fn the_status_asks_for_a_decision_only_while_one_would_help() {
     assert_eq!(needs_decision(), None, "{}", recovery.activity());
 
     let mut record = waiting();
-    record.given_up.insert(backup(SET));
+    record.abandoned.insert(backup(SET));
     recovery.put(RESTORE_KEY, &record);
-    recovery.put(DECISION_KEY, &decision(DecidedRestore::Use(backup(SET))));
+    recovery.put(
+        DECISION_KEY,
+        &decision(RestoreChoice::UseBackup(backup(SET))),
+    );
     restorer.step().await;
     assert!(needs_decision().is_some_and(|why| why.contains("is corrupt")));
 
@@ -289,7 +297,7 @@ async fn a_failed_count_leaves_the_request_pending() {
     let (recovery, mut restorer) = Recovery::requested(UNCOUNTED).await;
     restorer.step().await;
     assert!(!recovery.is_accepted());
-    assert_eq!(recovery.stored_request(), Some(DecidedRestore::AcceptLoss));
+    assert_eq!(recovery.stored_request(), Some(RestoreChoice::AcceptLoss));
     let activity = recovery.activity();
     assert!(activity.contains("notes/points/count"), "{activity}");
 }
@@ -317,7 +325,7 @@ async fn the_status_reports_a_discarded_request_until_the_next_one() {
         assert!(activity.contains("is discarded"), "{activity}");
         assert!(activity.contains(&command), "{activity}");
     }
-    let missing = DecidedRestore::Use(backup("20260228T090000Z"));
+    let missing = RestoreChoice::UseBackup(backup("20260228T090000Z"));
     recovery.put(DECISION_KEY, &decision(missing));
     restorer.step().await;
     let activity = recovery.activity();
@@ -330,7 +338,7 @@ async fn a_request_that_arrives_during_the_check_is_kept() {
     // Without the new request, the first case ends in a deletion and the second in an accepted loss.
     for counts in [EMPTY, HAS_DATA] {
         let (recovery, mut restorer) = Recovery::requested(counts).await;
-        let (gate, chosen) = (Gate::default(), DecidedRestore::Use(backup(SET)));
+        let (gate, chosen) = (Gate::default(), RestoreChoice::UseBackup(backup(SET)));
         let hang = Fault::Hang(gate.clone());
         recovery.bench.store.inject(Op::List, hang);
         let replace = async {
@@ -380,20 +388,26 @@ async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
 async fn the_loss_includes_the_collections_of_an_unreadable_backup() {
     let (recovery, _) = Recovery::begun().await;
     recovery.fail_next_read();
-    let Taken::Wish(decision) = recovery.request().await.unwrap() else {
+    let AcceptedRequest::Decision(decision) = recovery.request().await.unwrap() else {
         panic!("the request is not a decision");
     };
-    assert_eq!(decision.lost, [intact().collections[0].name.clone()].into());
+    assert_eq!(
+        decision.lost_collections,
+        [intact().collections[0].name.clone()].into()
+    );
 }
 
 #[tokio::test]
 async fn a_request_that_would_lose_more_than_it_lists_is_discarded_and_can_be_repeated() {
     let (recovery, mut restorer) = Recovery::begun().await;
     let (pending, name) = (
-        everything::begun(&waiting(), &intact()),
+        disaster_recovery::with_backup(&waiting(), &intact()),
         &intact().collections[0].name,
     );
-    recovery.put(RESTORE_KEY, &everything::done(&pending, name, "uuid"));
+    recovery.put(
+        RESTORE_KEY,
+        &disaster_recovery::with_collection_restored(&pending, name, "uuid"),
+    );
     recovery.request().await.unwrap();
     recovery.put(RESTORE_KEY, &pending);
     restorer.step().await;

@@ -15,12 +15,14 @@ use serde_json::json;
 
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
-use crate::backup::restore_records::{is_running, reading};
+use crate::backup::restore_records::{backup_in_use, is_running};
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::{BackupStore, OPEN};
-use crate::restore::request::{Ask, LocalView, RequestError, RestoreRequests, Taken};
+use crate::restore::request::{
+    AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests,
+};
 use crate::restore::sources::RestoreSources;
 use crate::restore::{serve_file, serve_other_store};
 use crate::store::DirectoryStore;
@@ -83,17 +85,17 @@ impl Staging {
         }
     }
 
-    async fn dry_run(&self, ask: Ask) -> Result<RestoreJob, RequestError> {
+    async fn dry_run(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
         let here = LocalView {
             store: Some("store".into()),
             oldest_qdrant: Observed::Known("1.19.0".to_owned()),
             outdated_member: None,
             disks: Vec::new(),
         };
-        let taken = self.restoring.take(ask, here, None).await;
+        let taken = self.restoring.submit(request, here, None).await;
         taken.map(|taken| match taken {
-            Taken::Job(job) => job,
-            Taken::Wish(wish) => panic!("{wish:?}"),
+            AcceptedRequest::Job(job) => job,
+            AcceptedRequest::Decision(decision) => panic!("{decision:?}"),
         })
     }
 
@@ -114,13 +116,13 @@ impl Staging {
     }
 }
 
-fn request(from: &Path) -> Ask {
-    Ask {
+fn request(from: &Path) -> RestoreRequest {
+    RestoreRequest {
         owner: "operator".to_owned(),
         from: Some(from.display().to_string()),
         collection: Some(COLLECTION.into()),
         dry_run: true,
-        ..Ask::default()
+        ..RestoreRequest::default()
     }
 }
 
@@ -140,8 +142,8 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     let job = staging.start(&production).await;
     let path = shard_path(&job);
     assert!(staging.get(&path).await == (200, Some(shard.clone())));
-    assert_eq!(staging.own.backup_store.served(), shard.len() as u64);
-    assert_eq!(reading(&staging.qdrant).await.unwrap(), None);
+    assert_eq!(staging.own.backup_store.bytes_served(), shard.len() as u64);
+    assert_eq!(backup_in_use(&staging.qdrant).await.unwrap(), None);
     assert!(is_running(&staging.qdrant).await.unwrap());
     for other in [
         path.replace(&job.token.0, "another-job"),
@@ -198,7 +200,7 @@ async fn each_refusal_is_one_line_with_the_store_and_a_remedy() {
     let staging = Staging::new(&[]).await;
     let root = production.dir.path();
     let before = tree(root);
-    let missing = |backup| Ask {
+    let missing = |backup| RestoreRequest {
         collection: Some("missing".into()),
         backup,
         ..request(root)

@@ -31,7 +31,7 @@ use crate::restore::loader::ReplicaLoader;
 use crate::restore::request::RestoreRequests;
 use crate::restore::serve_file::{self, FileServer};
 use crate::restore::sources::RestoreSources;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, Gate};
 use crate::store::{DirectoryStore, Op};
 
@@ -41,7 +41,7 @@ const LARGE: usize = 32 << 20;
 
 struct Port {
     at: SocketAddr,
-    _board: watch::Sender<SharedStatus>,
+    _board: watch::Sender<SharedState>,
 }
 
 impl Port {
@@ -92,8 +92,8 @@ impl Port {
     /// Sends the target verbatim, which a client that normalizes URLs would not.
     async fn ask(&self, target: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.at).await.unwrap();
-        let ask = format!("GET {target} HTTP/1.1\r\nhost: it\r\nconnection: close\r\n\r\n");
-        stream.write_all(ask.as_bytes()).await.unwrap();
+        let request = format!("GET {target} HTTP/1.1\r\nhost: it\r\nconnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         stream
     }
 
@@ -174,9 +174,9 @@ fn open(bench: &Bench) -> usize {
     open.filter(ours).count()
 }
 
-async fn until_open(bench: &Bench, wanted: usize) {
+async fn until_open(bench: &Bench, desired: usize) {
     let end = Instant::now() + LONG;
-    while open(bench) != wanted {
+    while open(bench) != desired {
         assert!(Instant::now() < end, "open: {}", open(bench));
         sleep(Duration::from_millis(5)).await;
     }
@@ -195,7 +195,7 @@ async fn a_file_is_served_completely_and_then_closed() {
         assert_eq!((promised, clean), (length as u64, true));
         assert!(came == bytes, "other bytes");
         until_open(&bench, 0).await;
-        assert_eq!(bench.backup_store.stuck(), []);
+        assert_eq!(bench.backup_store.hung_calls(), []);
     }
 }
 
@@ -312,12 +312,12 @@ async fn only_valid_backups_are_served() {
             "missing from the store",
         ),
     ];
-    for (change, wanted, says) in cases {
+    for (change, desired, says) in cases {
         let bench = bench(LONG);
         lay(&bench, &bytes(1000));
         change(&bench);
         let (code, text) = refused(&bench, &target()).await;
-        assert_eq!(code, wanted, "{text}");
+        assert_eq!(code, desired, "{text}");
         assert!(text.contains(says), "{text}");
         until_open(&bench, 0).await;
     }
@@ -458,7 +458,7 @@ async fn a_hanging_read_breaks_the_connection_and_blocks_no_other_request() {
     assert!(!clean && came.len() < bytes.len());
     assert!(began.elapsed() >= SHORT);
     // The read is reported as stuck until the store returns.
-    let stuck = bench.backup_store.stuck();
+    let stuck = bench.backup_store.hung_calls();
     assert_eq!(stuck.len(), 1, "{stuck:?}");
     assert!(stuck[0].path.ends_with(FILE) && stuck[0].op == Op::Read);
     until_open(&bench, 1).await;
@@ -501,14 +501,14 @@ async fn a_disconnected_client_leaks_nothing() {
     assert_eq!(open(&bench), 1);
     drop(stream);
     until_open(&bench, 0).await;
-    assert_eq!(bench.backup_store.stuck(), []);
+    assert_eq!(bench.backup_store.hung_calls(), []);
 }
 
 #[tokio::test]
 async fn an_idle_client_times_out() {
     let bench = bench(LONG);
     lay(&bench, &bytes(LARGE));
-    let file_server = FileServer::with(bench.backup_store.clone(), LONG, SHORT);
+    let file_server = FileServer::with_timeouts(bench.backup_store.clone(), LONG, SHORT);
     let port = Port::open(file_server, &[]).await;
     let mut stream = port.ask(&target()).await;
     stream.read_exact(&mut [0; 1024]).await.unwrap();
@@ -527,7 +527,8 @@ async fn four_files_are_served_at_a_time_and_the_next_waits() {
         four.push(patient.ask(&target()).await);
         until_open(&bench, n).await;
     }
-    let file_server = FileServer::with(bench.backup_store.clone(), Duration::from_millis(50), LONG);
+    let file_server =
+        FileServer::with_timeouts(bench.backup_store.clone(), Duration::from_millis(50), LONG);
     let hasty = Port::open(file_server, &[]).await;
     let (code, head, text) = hasty.answer(&target()).await;
     assert_eq!(code, 503, "{text}");

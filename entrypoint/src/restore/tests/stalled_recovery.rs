@@ -10,7 +10,7 @@ use crate::restore::{PAUSE, Restorer, STALL_TIMEOUT};
 use crate::runtime::leader::LeaderJob;
 
 fn needs_decision(restorer: &Restorer) -> bool {
-    let shared = restorer.context.shared_status.borrow();
+    let shared = restorer.context.shared_state.borrow();
     shared.status.restore.needs_decision.is_some()
 }
 
@@ -28,7 +28,7 @@ async fn a_stall_asks_for_a_decision_until_loading_advances() {
     let having_served = |bytes| {
         let mut leader = leader();
         let mut peer = leader.local_peer.clone();
-        peer.details.served = Some(bytes);
+        peer.details.backup_bytes_served = Some(bytes);
         leader.peers.insert(PeerId(2), peer);
         Some(leader)
     };

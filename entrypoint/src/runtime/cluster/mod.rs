@@ -1,11 +1,11 @@
 //! The leader's view of the cluster, from which the controller, backups and restores all plan.
 
-pub(crate) mod agreed;
-pub(crate) mod clocks;
-pub(crate) mod count_copies;
-pub(crate) mod incomplete_copies;
+pub(crate) mod committed_state;
+pub(crate) mod count_replicas;
+pub(crate) mod incomplete_replicas;
 pub(crate) mod observe_cluster;
 pub(crate) mod settled_collections;
+pub(crate) mod timers;
 mod transfer_progress;
 mod unchanged_cluster;
 
@@ -32,7 +32,7 @@ pub(crate) fn local_peer(
         zone: zone.map(Zone::from),
         voter: true,
         uri: uri.to_owned(),
-        leaving: false,
+        draining: false,
     }
 }
 
@@ -44,7 +44,7 @@ pub struct PlannedCluster {
     /// Summary counts derived from `view`.
     pub report: ClusterReport,
     /// The numbers of active and desired replicas.
-    pub replicas: count_copies::ReplicaCounts,
+    pub replicas: count_replicas::ReplicaCounts,
     /// When the view was read.
     pub at: Timestamp,
 }

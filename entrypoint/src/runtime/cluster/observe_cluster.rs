@@ -17,12 +17,12 @@ use planner::repair::cluster_view::{
 use planner::repair::liveness::{Liveness, UnsureReason};
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri};
 
-use super::agreed::{Collections, CommittedState};
-use super::clocks::{Running, Timers};
+use super::committed_state::{Collections, CommittedState};
 use super::settled_collections;
+use super::timers::{TimerUpdate, Timers};
 use super::transfer_progress::{self, Sources};
 use super::unchanged_cluster::Reuse;
-use crate::log::observed;
+use crate::log::to_observed;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::runtime::leader::LeaderContext;
 use crate::runtime::pause;
@@ -32,7 +32,7 @@ const AT_ONCE: usize = 8;
 
 /// Why the cluster's state could not be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SurveyError {
+pub(crate) enum ClusterReadError {
     #[error("cannot read the cluster state from the local Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// The controller's records in the cluster metadata, which planning requires, are unavailable.
@@ -47,40 +47,40 @@ pub(crate) enum SurveyError {
 
 /// Reads the cluster's state, and returns the view and the updated timers. `step` is the time since the read that
 /// produced `timers`. Does not check whether Raft can commit.
-pub(crate) async fn survey(
+pub(crate) async fn read_cluster(
     client: &Client,
     context: &LeaderContext,
     timers: &Timers,
     step: Duration,
-) -> Result<(ClusterView, Timers), SurveyError> {
-    survey_of(client, context, timers, step, &|_, _| false).await
+) -> Result<(ClusterView, Timers), ClusterReadError> {
+    read_cluster_with(client, context, timers, step, &|_, _| false).await
 }
 
-/// Like [`survey`], but collections for which `reuse` holds are taken from the last read.
-pub(crate) async fn survey_of(
+/// Like [`read_cluster`], but collections for which `reuse` holds are taken from the last read.
+pub(crate) async fn read_cluster_with(
     client: &Client,
     context: &LeaderContext,
     timers: &Timers,
     step: Duration,
     reuse: &Reuse<'_>,
-) -> Result<(ClusterView, Timers), SurveyError> {
+) -> Result<(ClusterView, Timers), ClusterReadError> {
     let age = context.at.elapsed();
     if age > context.fresh_for {
-        return Err(SurveyError::Stale(age));
+        return Err(ClusterReadError::Stale(age));
     }
     let info = match client.cluster().await.map_err(Box::new)? {
         Cluster::Enabled(info) if info.leads_itself() => info,
-        _ => return Err(SurveyError::NotLeader),
+        _ => return Err(ClusterReadError::NotLeader),
     };
     let mut running = timers.run(step);
-    let committed = match timers.cache.holds(&info, step) {
+    let committed = match timers.cache.cached_if_unchanged(&info, step) {
         Some(committed) => {
-            running.go_on();
+            running.advance_unchanged();
             committed
         }
         None => {
             let unasked = timers.cache.collections(reuse);
-            Arc::new(ask(client, &info, context, &mut running, unasked).await?)
+            Arc::new(request(client, &info, context, &mut running, unasked).await?)
         }
     };
     let local_peer = PeerId(info.peer_id);
@@ -89,52 +89,53 @@ pub(crate) async fn survey_of(
     let cluster_identity = committed.cluster_identity.as_ref();
     let mut view = ClusterView {
         local_peer,
-        commits: Observed::Unknown("not checked yet".to_owned()),
+        can_commit: Observed::Unknown("not checked yet".to_owned()),
         paused: committed.paused.clone(),
-        wanted_tasks: Some(context.wanted_tasks),
+        desired_tasks: Some(context.desired_tasks),
         peers,
         age,
         collections: committed.collections.clone(),
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: ServiceView {
-            wanted_revision: context.wanted_revision.clone(),
+            desired_revision: context.desired_revision.clone(),
             deployment: context.deployment.clone(),
             from_ecs: context.from_ecs,
             at_capacity: context.at_capacity,
-            complete: cluster_identity.is_some_and(|cluster_identity| cluster_identity.complete),
+            reached_initial_size: cluster_identity
+                .is_some_and(|cluster_identity| cluster_identity.reached_initial_size),
             survivors: cluster_identity
                 .map(|cluster_identity| cluster_identity.survivors.clone())
                 .unwrap_or_default(),
-            remembered: committed.remembered.clone(),
+            cached_params: committed.cached_params.clone(),
             ..ServiceView::default()
         },
     };
     match &committed.orders {
         Observed::Known(orders) => view.service.orders.clone_from(orders),
-        Observed::Unknown(why) => view.service.orders_unread = Some(why.clone()),
+        Observed::Unknown(why) => view.service.orders_unreadable = Some(why.clone()),
     }
     add_peers(&mut view, context);
     for peer in unlisted_peers(&view) {
-        let lasted = running.unlisted(peer);
-        view.service.unlisted.insert(peer, lasted);
+        let lasted = running.outside_raft_for(peer);
+        view.service.holders_outside_raft.insert(peer, lasted);
     }
     let losses = committed
         .losses
         .iter()
         .filter(|shard| still_lost(&view, shard));
-    view.losses = losses.cloned().collect();
-    let mut after = running.end();
-    after.cache = timers.cache.next(&info, step, committed);
+    view.lost_shards = losses.cloned().collect();
+    let mut after = running.finish();
+    after.cache = timers.cache.after_read(&info, step, committed);
     Ok((view, after))
 }
 
-async fn ask(
+async fn request(
     client: &Client,
     info: &ClusterInfo,
     context: &LeaderContext,
-    timers: &mut Running<'_>,
+    timers: &mut TimerUpdate<'_>,
     unasked: Collections,
-) -> Result<CommittedState, SurveyError> {
+) -> Result<CommittedState, ClusterReadError> {
     let losses = BTreeSet::from_iter(metadata::LOSSES.read_or_default(client).await?);
     let collections = match client.collections().await {
         Ok(names) => {
@@ -142,15 +143,15 @@ async fn ask(
             let all = collections(client, names, unasked, sources, &losses, timers);
             Observed::Known(all.await)
         }
-        Err(error) => Observed::Unknown(crate::log::chain(&error)),
+        Err(error) => Observed::Unknown(crate::log::error_chain(&error)),
     };
     Ok(CommittedState {
         collections,
         losses,
         paused: pause::read(client).await?,
-        orders: observed(metadata::ORDERS.read_or_default(client).await),
+        orders: to_observed(metadata::ORDERS.read_or_default(client).await),
         cluster_identity: metadata::CLUSTER_IDENTITY.read(client).await?,
-        remembered: std::mem::take(&mut timers.remembered),
+        cached_params: std::mem::take(&mut timers.cached_params),
     })
 }
 
@@ -164,10 +165,10 @@ pub(crate) fn add_peers(view: &mut ClusterView, context: &LeaderContext) {
     }
     view.peers
         .insert(view.local_peer, context.local_peer.clone());
-    if let Some(leaving) = &view.service.orders.leaving
+    if let Some(leaving) = &view.service.orders.drain
         && let Some(peer) = view.peers.get_mut(&leaving.peer)
     {
-        peer.leaving = true;
+        peer.draining = true;
     }
     view.mark_unloaded();
     view.service
@@ -187,13 +188,13 @@ pub(crate) async fn read_replicas(client: &Client) -> Observed<Collections> {
                 collections(client, names, Collections::new(), None, &none, &mut running).await,
             )
         }
-        Err(error) => Observed::Unknown(crate::log::chain(&error)),
+        Err(error) => Observed::Unknown(crate::log::error_chain(&error)),
     }
 }
 
 /// Returns the peers that replicas or transfers refer to but that Raft does not list.
 fn unlisted_peers(view: &ClusterView) -> BTreeSet<PeerId> {
-    let named = view.known().flat_map(|(_, entry)| {
+    let named = view.readable_collections().flat_map(|(_, entry)| {
         let holders = entry
             .shards
             .values()
@@ -242,7 +243,7 @@ fn unseen(uri: &str) -> Peer {
         zone: None,
         voter: true,
         uri: uri.to_owned(),
-        leaving: false,
+        draining: false,
         task: None,
         details: NodeDetails::default(),
     }
@@ -254,7 +255,7 @@ async fn collections(
     mut unasked: Collections,
     sources: Option<Sources<'_>>,
     recorded: &BTreeSet<ShardRef>,
-    timers: &mut Running<'_>,
+    timers: &mut TimerUpdate<'_>,
 ) -> Collections {
     let mut all = Collections::new();
     names.retain(|name| {
@@ -262,17 +263,17 @@ async fn collections(
         let Some(before) = unasked.remove(&name) else {
             return true;
         };
-        timers.remember(&name);
+        timers.keep_cached_params(&name);
         all.insert(name, before);
         false
     });
     let focused = !all.is_empty();
     if !focused {
-        all = settled_collections::take(client, &mut names, timers).await;
+        all = settled_collections::take_idle(client, &mut names, timers).await;
     }
     // The request for collection parameters covers all collections, so a partial read of the cluster sends that request
     // only if a collection is new.
-    let is_new = |name: &String| !timers.knows(&name.as_str().into());
+    let is_new = |name: &String| !timers.has_cached_params(&name.as_str().into());
     let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {
         match needed {
@@ -284,10 +285,10 @@ async fn collections(
     let clusters = futures::stream::iter(names)
         .map(|name| async move {
             let inactive = before.longest_inactive(&name.as_str().into());
-            let sources = sources.filter(|_| inactive >= transfer_progress::AFTER);
+            let sources = sources.filter(|_| inactive >= transfer_progress::QUERY_SOURCE_AFTER);
             let mut cluster = client.collection_cluster(&name).await;
             if let (Some(sources), Ok(cluster)) = (sources, &mut cluster) {
-                sources.ask(&name, cluster).await;
+                sources.query_progress(&name, cluster).await;
             }
             (name, cluster)
         })
@@ -298,13 +299,13 @@ async fn collections(
         let name = CollectionName(name);
         let fetched = match &params {
             Ok(params) => params.get(&name.0).copied().ok_or_else(missing_params),
-            Err(error) => Err(crate::log::chain(error)),
+            Err(error) => Err(crate::log::error_chain(error)),
         };
         let params = timers.params(&name, fetched);
         let collection = match (cluster, params) {
             // The collection was deleted after it was listed.
             (Err(error), _) if error.is_not_found() => continue,
-            (Err(error), _) => Observed::Unknown(crate::log::chain(&error)),
+            (Err(error), _) => Observed::Unknown(crate::log::error_chain(&error)),
             (_, Err(why)) => Observed::Unknown(why),
             (Ok(mut cluster), Ok(params)) => {
                 cluster.take_promoted();
@@ -325,7 +326,7 @@ fn collection(
     cluster: &CollectionCluster,
     params: &CollectionParams,
     recorded: &BTreeSet<ShardRef>,
-    timers: &mut Running<'_>,
+    timers: &mut TimerUpdate<'_>,
 ) -> Collection {
     let mut shards: BTreeMap<ShardId, Shard> = BTreeMap::new();
     for replica in cluster.replicas() {
@@ -371,13 +372,14 @@ fn collection(
             shard,
             from,
             to,
-            sync: transfer.sync,
-            files: transfer.method.as_deref() == Some("snapshot"),
-            stalled: timers.stalled((name.clone(), shard, from, to), transfer.comment.as_deref()),
+            keeps_source: transfer.sync,
+            is_snapshot: transfer.method.as_deref() == Some("snapshot"),
+            stalled_for: timers
+                .stalled((name.clone(), shard, from, to), transfer.comment.as_deref()),
         }
     });
     Collection {
-        factor: params.replication_factor,
+        replication_factor: params.replication_factor,
         busy_with: cluster
             .is_resharding()
             .then_some(CollectionOperation::Resharding),

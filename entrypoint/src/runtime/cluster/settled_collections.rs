@@ -8,27 +8,27 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
 use qdrant_api::{Client, SettledCollection};
 
-use super::agreed::Collections;
-use super::clocks::Running;
-use crate::log::chain;
+use super::committed_state::Collections;
+use super::timers::TimerUpdate;
+use crate::log::error_chain;
 
 /// In a cluster with at most this many collections, each collection is read individually.
-pub(crate) const FEW: usize = 20;
+pub(crate) const MAX_READ_INDIVIDUALLY: usize = 20;
 
 /// Returns the idle collections among `names` and removes them from `names`.
-pub(crate) async fn take(
+pub(crate) async fn take_idle(
     client: &Client,
     names: &mut Vec<String>,
-    timers: &mut Running<'_>,
+    timers: &mut TimerUpdate<'_>,
 ) -> Collections {
-    if names.len() <= FEW {
+    if names.len() <= MAX_READ_INDIVIDUALLY {
         return Collections::new();
     }
     let settled = client.settled_collections().await;
     let mut settled = settled.unwrap_or_else(|error| {
         tracing::debug!(
             "Bulk read failed; reading each collection individually: {}",
-            chain(&error)
+            error_chain(&error)
         );
         Default::default()
     });
@@ -67,7 +67,7 @@ fn collection(settled: SettledCollection) -> Collection {
         )
     });
     Collection {
-        factor: settled.params.replication_factor,
+        replication_factor: settled.params.replication_factor,
         busy_with: None,
         transfers: Vec::new(),
         shards: shards.collect(),
@@ -92,11 +92,11 @@ mod tests {
             },
             holders: [(0, [1, 2].into())].into(),
         };
-        let asked = surveyed(
+        let requested = surveyed(
             r#"{"peer_id":1,"shard_count":1,"shard_transfers":[],
             "local_shards":[{"shard_id":0,"points_count":1,"state":"Active"}],
             "remote_shards":[{"shard_id":0,"peer_id":2,"state":"Active"}]}"#,
         );
-        assert_eq!(collection(settled), asked);
+        assert_eq!(collection(settled), requested);
     }
 }

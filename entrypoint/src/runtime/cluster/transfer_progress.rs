@@ -12,7 +12,7 @@ use crate::qdrant::other_qdrant::qdrant_of;
 use crate::runtime::leader::LeaderContext;
 
 /// How long a transfer's target must have been inactive before the source is queried. Most transfers end sooner.
-pub(super) const AFTER: Duration = Duration::from_secs(2);
+pub(super) const QUERY_SOURCE_AFTER: Duration = Duration::from_secs(2);
 
 /// The peers that can be queried for transfer progress.
 pub(crate) struct Sources<'a> {
@@ -34,7 +34,7 @@ impl<'a> Sources<'a> {
     }
 
     /// Fills in the progress of transfers from other peers. Progress stays unknown if the source does not respond.
-    pub(crate) async fn ask(&self, name: &str, seen: &mut CollectionCluster) {
+    pub(crate) async fn query_progress(&self, name: &str, seen: &mut CollectionCluster) {
         let us = self.info.peer_id;
         let without_progress = seen
             .transfers

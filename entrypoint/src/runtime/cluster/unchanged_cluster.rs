@@ -11,7 +11,7 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, Replica};
 use qdrant_api::ClusterInfo;
 
-use super::agreed::{Collections, CommittedState};
+use super::committed_state::{Collections, CommittedState};
 
 /// Even an idle cluster is read in full this often, in case some state changes outside Raft.
 const IDLE_TTL: Duration = Duration::from_secs(600);
@@ -36,7 +36,11 @@ pub(crate) struct UnchangedCluster {
 impl UnchangedCluster {
     /// Returns the cached state if it cannot have changed since the last read, which was `step` ago. A zero `step`,
     /// which is used just before changing the cluster, always bypasses the cache.
-    pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<CommittedState>> {
+    pub(crate) fn cached_if_unchanged(
+        &self,
+        info: &ClusterInfo,
+        step: Duration,
+    ) -> Option<Arc<CommittedState>> {
         let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
         let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
@@ -57,7 +61,7 @@ impl UnchangedCluster {
 
     /// Returns the cache after a read that found `committed`. Qdrant briefly reports a new commit index before it
     /// counts the operation as pending, so [`IDLE_TTL`] applies only once the same index was seen twice.
-    pub(crate) fn next(
+    pub(crate) fn after_read(
         &self,
         info: &ClusterInfo,
         step: Duration,
@@ -92,7 +96,7 @@ fn is_idle(committed: &CommittedState) -> bool {
     let all = committed.collections.known();
     committed.paused.is_none()
         && committed.orders.known().is_some()
-        && committed.remembered.is_empty()
+        && committed.cached_params.is_empty()
         && all.is_some_and(|all| all.values().all(is_quiet))
 }
 
@@ -142,14 +146,22 @@ mod tests {
     fn lasts(committed: &CommittedState) -> u64 {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            cache = cache.next(&info(7, 0), SECOND * 2, Arc::new(committed.clone()));
-            let seconds = (1..).find(|n| cache.holds(&info(7, 0), SECOND * *n).is_none());
+            cache = cache.after_read(&info(7, 0), SECOND * 2, Arc::new(committed.clone()));
+            let seconds = (1..).find(|n| {
+                cache
+                    .cached_if_unchanged(&info(7, 0), SECOND * *n)
+                    .is_none()
+            });
             assert!(
                 cache.idle || seconds == Some(2),
                 "the index may be ahead of what is applied"
             );
         }
-        let seconds = (1..).find(|n| cache.holds(&info(7, 0), SECOND * *n).is_none());
+        let seconds = (1..).find(|n| {
+            cache
+                .cached_if_unchanged(&info(7, 0), SECOND * *n)
+                .is_none()
+        });
         u64::from(seconds.unwrap())
     }
 
@@ -159,20 +171,20 @@ mod tests {
         assert_eq!(lasts(&committed("Dead", "")), 2);
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         assert_eq!(lasts(&committed("Active", transfer)), 2);
-        let unread = Observed::Unknown("timed out".to_owned());
-        let collections = Observed::Known(BTreeMap::from([("c".into(), unread)]));
-        let unread = CommittedState {
+        let unreadable = Observed::Unknown("timed out".to_owned());
+        let collections = Observed::Known(BTreeMap::from([("c".into(), unreadable)]));
+        let unreadable = CommittedState {
             collections,
             ..CommittedState::default()
         };
-        assert_eq!(lasts(&unread), 2);
+        assert_eq!(lasts(&unreadable), 2);
         let garbled = CommittedState {
             orders: Observed::Unknown("garbled".to_owned()),
             ..CommittedState::default()
         };
         assert_eq!(lasts(&garbled), 2);
         let remembered = CommittedState {
-            remembered: ["c".into()].into(),
+            cached_params: ["c".into()].into(),
             ..CommittedState::default()
         };
         assert_eq!(lasts(&remembered), 2);
@@ -181,30 +193,35 @@ mod tests {
     #[test]
     fn an_unreadable_collection_is_never_reused() {
         let reused = |committed| {
-            let cache = UnchangedCluster::default().next(&info(7, 0), SECOND, Arc::new(committed));
+            let cache =
+                UnchangedCluster::default().after_read(&info(7, 0), SECOND, Arc::new(committed));
             [true, false].map(|reuse| cache.collections(&move |_, _| reuse).len())
         };
         assert_eq!(reused(committed("Active", "")), [1, 0]);
-        let unread = BTreeMap::from([("c".into(), Observed::Unknown("timed out".to_owned()))]);
-        let unread = CommittedState {
-            collections: Observed::Known(unread),
+        let unreadable = BTreeMap::from([("c".into(), Observed::Unknown("timed out".to_owned()))]);
+        let unreadable = CommittedState {
+            collections: Observed::Known(unreadable),
             ..CommittedState::default()
         };
-        assert_eq!(reused(unread), [0, 0]);
+        assert_eq!(reused(unreadable), [0, 0]);
     }
 
     #[test]
     fn raft_activity_and_planned_changes_invalidate_the_cache() {
         let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            cache = cache.next(&info(7, 0), SECOND, Arc::new(committed("Active", "")));
+            cache = cache.after_read(&info(7, 0), SECOND, Arc::new(committed("Active", "")));
         }
-        let held = cache.holds(&info(7, 0), SECOND).unwrap();
-        assert!(cache.holds(&info(8, 0), SECOND).is_none());
-        assert!(cache.holds(&info(7, 1), SECOND).is_none());
-        assert!(cache.holds(&info(7, 0), Duration::ZERO).is_none());
+        let held = cache.cached_if_unchanged(&info(7, 0), SECOND).unwrap();
+        assert!(cache.cached_if_unchanged(&info(8, 0), SECOND).is_none());
+        assert!(cache.cached_if_unchanged(&info(7, 1), SECOND).is_none());
+        assert!(
+            cache
+                .cached_if_unchanged(&info(7, 0), Duration::ZERO)
+                .is_none()
+        );
         // A cache hit does not reset the age.
-        let old = cache.next(&info(7, 0), IDLE_TTL - SECOND, held);
-        assert!(old.holds(&info(7, 0), SECOND).is_none());
+        let old = cache.after_read(&info(7, 0), IDLE_TTL - SECOND, held);
+        assert!(old.cached_if_unchanged(&info(7, 0), SECOND).is_none());
     }
 }

@@ -3,29 +3,34 @@
 //! The commands of released versions reject a status whose `raised` has a name that they do not know. Later alarms are
 //! therefore listed in `raised_later`, where a reader skips unknown names.
 
-use planner::alarms::{AlarmName, Raised};
+use planner::alarms::{ActiveAlarm, AlarmName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 #[derive(Serialize, Deserialize)]
 struct Fields<Later> {
     #[serde(default)]
-    raised: Vec<Raised>,
+    raised: Vec<ActiveAlarm>,
     #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
     raised_later: Vec<Later>,
 }
 
-pub(super) fn serialize<S: Serializer>(all: &[Raised], serializer: S) -> Result<S::Ok, S::Error> {
-    let is_released = |alarm: &Raised| alarm.name < AlarmName::JobStalled;
+pub(super) fn serialize<S: Serializer>(
+    all: &[ActiveAlarm],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let is_released = |alarm: &ActiveAlarm| alarm.name < AlarmName::JobStalled;
     let (raised, raised_later) = all.iter().cloned().partition(is_released);
-    Fields::<Raised> {
+    Fields::<ActiveAlarm> {
         raised,
         raised_later,
     }
     .serialize(serializer)
 }
 
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Raised>, D::Error> {
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<ActiveAlarm>, D::Error> {
     let fields = Fields::<Value>::deserialize(from)?;
     let later = fields.raised_later.into_iter();
     let known = later.filter_map(|alarm| serde_json::from_value(alarm).ok());
@@ -42,9 +47,9 @@ mod tests {
     #[test]
     fn an_alarm_that_a_reader_does_not_know_does_not_hide_the_status() {
         let mut status = crate::api::control_port::tests::shared_status().status;
-        status.raised = vec![
-            Raised::new(AlarmName::DiskUnreadable, "old"),
-            Raised::new(AlarmName::JobStalled, "new"),
+        status.active_alarms = vec![
+            ActiveAlarm::new(AlarmName::DiskUnreadable, "old"),
+            ActiveAlarm::new(AlarmName::JobStalled, "new"),
         ];
         let mut sent = serde_json::to_value(&status).unwrap();
         assert_eq!(
@@ -54,6 +59,6 @@ mod tests {
         let later = sent["raised_later"].as_array_mut().unwrap();
         later.push(json!({"name": "from_the_future", "text": "newer"}));
         let read: Status = serde_json::from_value(sent).unwrap();
-        assert_eq!(read.raised, status.raised);
+        assert_eq!(read.active_alarms, status.active_alarms);
     }
 }

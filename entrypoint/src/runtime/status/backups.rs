@@ -1,6 +1,6 @@
 //! Backup summaries for the calendar on the status page.
 
-use planner::backup::catalog::{BackupState, KnownBackup};
+use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, VerificationLevel};
 use serde::{Deserialize, Serialize};
@@ -36,18 +36,19 @@ pub struct Backup {
     /// The verification level that all of the backup's files have passed.
     pub verified: Option<VerificationLevel>,
     /// At least one file failed verification.
-    pub bad: bool,
+    #[serde(rename = "bad")]
+    pub is_corrupt: bool,
     /// The backup is pinned, which exempts it from retention.
     pub pinned: bool,
-    /// The backup is being deleted.
-    pub going: bool,
+    #[serde(rename = "going")]
+    pub is_being_deleted: bool,
 }
 
 /// Summarizes `backups`, keeping their order.
-pub(crate) fn summary(backups: &[KnownBackup]) -> Vec<Backup> {
-    let backup = |backup: &KnownBackup| {
+pub(crate) fn summary(backups: &[CatalogedBackup]) -> Vec<Backup> {
+    let backup = |backup: &CatalogedBackup| {
         let contents = match &backup.state {
-            BackupState::Made(contents) => Some(contents),
+            BackupState::Finished(contents) => Some(contents),
             _ => None,
         };
         Backup {
@@ -56,15 +57,17 @@ pub(crate) fn summary(backups: &[KnownBackup]) -> Vec<Backup> {
             complete: contents.map(|contents| contents.is_complete()),
             missing: contents.map(|contents| {
                 let all = contents.collections.values();
-                all.filter(|standing| !standing.is_good()).count()
+                all.filter(|standing| !standing.is_restorable()).count()
             }),
             bytes: contents.map(|contents| contents.bytes),
-            seconds: contents.map(|contents| contents.seconds),
+            seconds: contents.map(|contents| contents.duration_seconds),
             origin: contents.map(|contents| contents.origin),
-            verified: contents.and_then(|contents| contents.verified()),
-            bad: contents.is_some_and(|contents| contents.collections.values().any(|c| c.failed)),
+            verified: contents.and_then(|contents| contents.verified_level()),
+            is_corrupt: contents.is_some_and(|contents| {
+                contents.collections.values().any(|c| c.failed_verification)
+            }),
             pinned: backup.pinned,
-            going: backup.tombstoned,
+            is_being_deleted: backup.tombstoned,
         }
     };
     backups.iter().map(backup).collect()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use planner::alarms::Raised;
+use planner::alarms::ActiveAlarm;
 use planner::backup::verify::plan::VerificationAges;
 use planner::names::ShardRef;
 use planner::records::backup::ids::BackupId;
@@ -23,18 +23,18 @@ pub struct ControllerStatus {
     pub plan: Value,
     /// Whether every shard has all its replicas.
     #[serde(rename = "whole", default)]
-    pub complete: bool,
+    pub is_fully_replicated: bool,
     /// Alarms for problems that the controller cannot repair.
     #[serde(skip)]
-    pub concerns: Vec<Raised>,
+    pub alarms: Vec<ActiveAlarm>,
     /// The latest view of the cluster; `None` while this task is not the leader or cannot observe the cluster.
     #[serde(skip)]
     pub cluster: Option<Arc<PlannedCluster>>,
     #[serde(skip)]
-    pub repair: Repair,
+    pub under_replication: UnderReplication,
     /// When this task first saw that the cluster has shards to back up.
     #[serde(skip)]
-    pub filled: Option<Instant>,
+    pub has_shards_since: Option<Instant>,
 }
 
 impl ControllerStatus {
@@ -43,12 +43,13 @@ impl ControllerStatus {
         // A view in which some collections could not be read updates neither `repair` nor `filled`.
         if let Some(observed) = cluster.as_deref()
             && observed.report.collections_read
-            && observed.report.unread.is_empty()
+            && observed.report.unreadable.is_empty()
         {
-            self.repair.observe(observed.replicas.short == 0);
-            self.filled = match observed.report.shards {
+            self.under_replication
+                .observe(observed.replicas.under_replicated == 0);
+            self.has_shards_since = match observed.report.shards {
                 0 => None,
-                _ => self.filled.or_else(|| Some(Instant::now())),
+                _ => self.has_shards_since.or_else(|| Some(Instant::now())),
             };
         }
         self.cluster = cluster;
@@ -80,10 +81,11 @@ pub struct BackupStatus {
     pub running: Option<BackupId>,
     /// What the running backup is waiting for, or why no backup is running.
     #[serde(rename = "sets", default)]
-    pub waits: String,
+    pub wait_reason: String,
     /// The backups in the store.
     #[serde(default)]
-    pub kept: Option<BackupSummary>,
+    #[serde(rename = "kept")]
+    pub summary: Option<BackupSummary>,
     /// The text of the `backups_need_attention` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
@@ -120,13 +122,13 @@ pub struct VerificationStatus {
     pub ages: Option<VerificationAges>,
     /// What the next backup verification is waiting for, or why the last verification had no result.
     #[serde(rename = "proof", default)]
-    pub waits: String,
+    pub wait_reason: String,
     /// The text of the `verification_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
     /// The messages that backup verification contributes to the `backups_need_attention` alarm.
     #[serde(skip)]
-    pub attention: Vec<String>,
+    pub attention_messages: Vec<String>,
 }
 
 /// The part of the status that the canary writes.
@@ -137,19 +139,19 @@ pub struct CanaryStatus {
     pub last: Option<Outcome>,
     /// Why the canary is being skipped, if it is.
     #[serde(skip)]
-    pub rests: Option<String>,
+    pub skip_reason: Option<String>,
 }
 
 /// Tracks how long the cluster is under-replicated.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Repair {
+pub struct UnderReplication {
     /// When the current period of under-replication began, if there is one.
     pub since: Option<Instant>,
     /// How long the previous period of under-replication lasted.
     pub last: Option<Duration>,
 }
 
-impl Repair {
+impl UnderReplication {
     /// Records whether every shard currently has all its replicas.
     pub fn observe(&mut self, complete: bool) {
         match (complete, self.since) {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use planner::alarms::Raised;
+use planner::alarms::ActiveAlarm;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::observed::Observed;
 use planner::records::{FORMAT, NodeDetails, NodeReport, NodeState};
@@ -82,18 +82,19 @@ pub struct Status {
     pub alarms: Vec<String>,
     /// The active alarms with their names.
     #[serde(flatten, with = "alarm_fields")]
-    pub raised: Vec<Raised>,
+    pub active_alarms: Vec<ActiveAlarm>,
     /// The task's memory, disk and other resource usage.
     #[serde(default)]
     pub vitals: Vitals,
     /// Further observations for the metrics and the status page.
     #[serde(skip)]
-    pub seen: Seen,
+    pub observations: Observations,
     /// The number of log lines that were dropped because standard output was blocked.
     #[serde(default)]
     pub lost_log_lines: usize,
     /// The state of the Qdrant process.
-    pub child: serde_json::Value,
+    #[serde(rename = "child")]
+    pub qdrant_process: serde_json::Value,
     /// The oldest Qdrant version among the members. Backup files must be compatible with that version.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant: Observed<String>,
@@ -102,10 +103,11 @@ pub struct Status {
     pub outdated_member: Option<TaskId>,
     /// The peers that responded to this task's last probe.
     #[serde(default)]
-    pub hears: BTreeSet<PeerId>,
+    #[serde(rename = "hears")]
+    pub reachable_peers: BTreeSet<PeerId>,
     /// When Qdrant was closed to clients for the final backup.
     #[serde(skip)]
-    pub shut: Option<Instant>,
+    pub closed_at: Option<Instant>,
     /// The reconcile loop's latest decision and the observations behind it, as JSON.
     pub decision: serde_json::Value,
     #[serde(flatten)]
@@ -129,7 +131,7 @@ fn unseen() -> Observed<String> {
 impl Status {
     /// The process id of Qdrant, if it is running.
     pub(crate) fn qdrant_pid(&self) -> Option<u64> {
-        self.child.get("pid")?.as_u64()
+        self.qdrant_process.get("pid")?.as_u64()
     }
 
     /// The status before the first iteration of the reconcile loop.
@@ -159,15 +161,15 @@ impl Status {
             ready_reason: "the task is still starting".to_owned(),
             verified: false,
             alarms: Vec::new(),
-            raised: Vec::new(),
+            active_alarms: Vec::new(),
             vitals: Default::default(),
-            seen: Default::default(),
+            observations: Default::default(),
             lost_log_lines: 0,
-            hears: Default::default(),
+            reachable_peers: Default::default(),
             oldest_qdrant: Observed::Unknown("the task is still starting".to_owned()),
             outdated_member: None,
-            shut: None,
-            child: serde_json::Value::Null,
+            closed_at: None,
+            qdrant_process: serde_json::Value::Null,
             decision: serde_json::Value::Null,
             controller: ControllerStatus::default(),
             comparison: ComparisonStatus::default(),
@@ -189,7 +191,7 @@ impl Status {
 
 /// The latest observations, for the control port.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct Observations {
     /// The task has been admitted to serve, and is unready only because its Qdrant cannot.
     pub refuses_traffic: bool,
     /// The node reports of the service's other tasks, at confirmed addresses.
@@ -197,7 +199,7 @@ pub struct Seen {
     /// The highest formed generation in the store, if it is known.
     pub formed: Option<GenerationId>,
     /// Alarms about this task's resources, such as disk and memory.
-    pub resource_alarms: Vec<Raised>,
+    pub resource_alarms: Vec<ActiveAlarm>,
     /// Clients are competing for the task's CPU.
     pub busy: bool,
     /// The local Qdrant's Raft status; `None` while it does not respond.
@@ -216,8 +218,7 @@ pub struct Seen {
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub term: u64,
-    /// The commit index.
-    pub commit: u64,
+    pub commit_index: u64,
     /// When the commit index last changed.
     pub committed: Instant,
     /// The number of committed entries that are not applied yet.
@@ -225,7 +226,7 @@ pub struct Raft {
     /// The Raft leader according to this node.
     pub leader: Option<PeerId>,
     /// The number of current peers to which the last Raft message could not be sent.
-    pub failing: usize,
+    pub failing_peers: usize,
 }
 
 /// A peer as Qdrant lists it.
@@ -237,14 +238,14 @@ pub struct Peer {
 
 /// What the reconcile loop, the jobs and the control port share.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedStatus {
+pub(crate) struct SharedState {
     pub status: Status,
     pub signals: Signals,
     /// When an iteration of the reconcile loop last started, or finished collecting its observations.
     pub last_progress: Instant,
 }
 
-impl SharedStatus {
+impl SharedState {
     /// Whether the reconcile loop has made progress within `limit`. Its calls to DNS, the store and peers all have
     /// deadlines, so this is false only if the loop itself is stuck.
     pub(crate) fn is_alive(&self, limit: Duration) -> bool {
@@ -268,18 +269,19 @@ impl Status {
             generation: self.generation.clone(),
             quarantined: self.quarantined,
             uri: self.uri.clone(),
-            leads: self.state == NodeState::Member && self.role.as_deref() == Some("Leader"),
+            is_leader: self.state == NodeState::Member && self.role.as_deref() == Some("Leader"),
             verified: self.verified,
             peers,
             peer_id: self.peer_id,
-            serves: self.is_voter.is_some() && self.details.health.fault.is_none(),
+            is_serving: self.is_voter.is_some() && self.details.health.fault.is_none(),
             zone: self.zone.clone(),
-            hears: self.hears.clone(),
-            complete: self.controller.complete,
-            backup: self.backups.running,
+            reachable_peers: self.reachable_peers.clone(),
+            is_fully_replicated: self.controller.is_fully_replicated,
+            running_backup: self.backups.running,
             details: NodeDetails {
-                ready: self.ready || (self.seen.refuses_traffic && !self.details.ending),
-                shut: self.shut.map(|at| {
+                ready: self.ready
+                    || (self.observations.refuses_traffic && !self.details.is_stopping),
+                closed_for: self.closed_at.map(|at| {
                     let since = at.elapsed().as_millis();
                     u64::try_from(since).unwrap_or(u64::MAX)
                 }),

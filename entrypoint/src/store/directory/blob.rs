@@ -17,9 +17,9 @@ use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
 use super::temporary::{FILE_MODE, Partial, Temporary};
 use super::{DirectoryStore, link_error, sync, walk};
-use crate::store::blob::Sum;
+use crate::store::blob::StreamDigest;
 use crate::store::{
-    BlobReader, BlobWriter, Key, Leftover, Op, Prefix, StoreError, Stored, read_back,
+    BlobReader, BlobWriter, Key, Leftover, Op, Prefix, StoreError, StoredBlob, read_back,
 };
 
 /// The number of bytes after which the kernel is asked to flush and evict the file's pages. This keeps the final fsync
@@ -49,7 +49,7 @@ impl DirectoryStore {
             dir,
             name,
             file: Some(File::from(fd)),
-            sum: Sum::default(),
+            sum: StreamDigest::default(),
             advised_to: 0,
         }))
     }
@@ -147,7 +147,7 @@ struct Writer {
     name: String,
     /// The open temporary file. `None` after an error and after finishing.
     file: Option<File>,
-    sum: Sum,
+    sum: StreamDigest,
     /// The offset up to which the kernel has been asked to flush.
     advised_to: u64,
 }
@@ -196,7 +196,7 @@ impl BlobWriter for Writer {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Stored, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
         const OP: Op = Op::Publish;
         let ours = self.complete()?;
         let name = self.key.name();
@@ -218,7 +218,7 @@ impl BlobWriter for Writer {
         // Remove the temporary name, so that a link count of 1 shows an operator that the file is finished.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
         sync(&self.dir, OP, &self.place).map_err(|e| e.unclear(OP, &self.place))?;
-        Ok(std::mem::take(&mut self.sum).done())
+        Ok(std::mem::take(&mut self.sum).finish())
     }
 }
 

@@ -19,7 +19,7 @@ fn temp_store() -> (TempDir, DirectoryStore) {
     (dir, store)
 }
 
-fn write(store: &DirectoryStore, name: &str, content: &[u8]) -> Result<Stored, StoreError> {
+fn write(store: &DirectoryStore, name: &str, content: &[u8]) -> Result<StoredBlob, StoreError> {
     let mut writer = store.begin(&key(name))?;
     writer.write(content)?;
     writer.finish()
@@ -245,7 +245,7 @@ fn finish_fails_if_the_temporary_file_was_deleted() {
     let dir = store.path().join("sets/1");
     fs::remove_file(dir.join(&names(&dir)[0])).unwrap();
     let error = writer.finish().unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     assert!(store.blob(&key("sets/1/a")).unwrap().is_none());
     assert_eq!(names(&dir), [""; 0]);
 }
@@ -301,15 +301,18 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
         assert!(
             publish_outcome("/p", &ours, linked, Ok(None))
                 .unwrap_err()
-                .is_unclear()
+                .may_have_succeeded()
         );
     }
     let error = publish_outcome("/p", &ours, failed(Errno::EROFS), Ok(None)).unwrap_err();
-    assert!(error.is_read_only() && !error.is_unclear(), "{error:?}");
-    let unread = Err(StoreError::of(Op::Publish, "/p", Errno::ESTALE));
     assert!(
-        publish_outcome("/p", &ours, Ok(()), unread)
+        error.is_read_only() && !error.may_have_succeeded(),
+        "{error:?}"
+    );
+    let unreadable = Err(StoreError::of(Op::Publish, "/p", Errno::ESTALE));
+    assert!(
+        publish_outcome("/p", &ours, Ok(()), unreadable)
             .unwrap_err()
-            .is_unclear()
+            .may_have_succeeded()
     );
 }

@@ -26,9 +26,9 @@ use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
 use self::temporary::Temporary;
-use super::read_back::{self, fits};
+use super::read_back::{self, check_size};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_FOLDERS, MAX_VALUE, Op, Prefix,
+    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, MAX_FOLDERS, MAX_VALUE, Op, Prefix,
     Store, StoreError,
 };
 use crate::config::store_key::is_segment;
@@ -130,7 +130,7 @@ impl Store for DirectoryStore {
     fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key);
-        fits(&place, value.len() as u64, MAX_VALUE)?;
+        check_size(&place, value.len() as u64, MAX_VALUE)?;
         // Read before writing, so that an existing record is found even on a full or read-only volume.
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)? {
             let seen = load_from(&dir, key.name(), OP, &place)?;
@@ -154,7 +154,7 @@ impl Store for DirectoryStore {
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key);
-        fits(&place, value.len() as u64, MAX_VALUE)?;
+        check_size(&place, value.len() as u64, MAX_VALUE)?;
         let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         match renameat(&dir, temporary.name(), &dir, key.name()) {
             Ok(()) => temporary.disarm(),
@@ -257,11 +257,11 @@ impl Store for DirectoryStore {
     fn blobs(
         &self,
         prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+        each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         walk::visit(&self.root, prefix, |_| false, &mut |found| {
             match Key::new(found.path()) {
-                Ok(key) => each(Listed {
+                Ok(key) => each(ListedBlob {
                     key,
                     size: blob::size_of(&found.stat),
                 }),
@@ -319,12 +319,12 @@ fn load_from(dir: &File, name: &str, op: Op, place: &str) -> Result<Option<Vec<u
     let Some((file, metadata)) = open_file(dir, name, op, place)? else {
         return Ok(None);
     };
-    fits(place, metadata.len(), MAX_VALUE)?;
+    check_size(place, metadata.len(), MAX_VALUE)?;
     let mut value = Vec::new();
     file.take(MAX_VALUE as u64 + 1)
         .read_to_end(&mut value)
         .map_err(|e| StoreError::of(op, place, e))?;
-    fits(place, value.len() as u64, MAX_VALUE)?;
+    check_size(place, value.len() as u64, MAX_VALUE)?;
     Ok(Some(value))
 }
 

@@ -288,21 +288,21 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
         theirs
     );
     // If the key is absent, an explicit refusal is a definite failure and any other result is indeterminate.
-    assert!(judge(Ok(()), Ok(None)).unwrap_err().is_unclear());
+    assert!(judge(Ok(()), Ok(None)).unwrap_err().may_have_succeeded());
     assert!(
         judge(Err(failed(Errno::EIO)), Ok(None))
             .unwrap_err()
-            .is_unclear()
+            .may_have_succeeded()
     );
     assert!(
         judge(Err(failed(Errno::EEXIST)), Ok(None))
             .unwrap_err()
-            .is_unclear()
+            .may_have_succeeded()
     );
     assert!(
         !judge(Err(failed(Errno::EROFS)), Ok(None))
             .unwrap_err()
-            .is_unclear()
+            .may_have_succeeded()
     );
     for errno in [Errno::EPERM, Errno::EOPNOTSUPP, Errno::ENOSYS] {
         let error = judge(Err(failed(errno)), Ok(None)).unwrap_err();
@@ -313,12 +313,16 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
         );
     }
     // The outcome is also indeterminate if the read-back or the sync fails.
-    let unread = StoreError::of(Op::Create, "/p", Errno::ESTALE);
-    assert!(judge(Ok(()), Err(unread)).unwrap_err().is_unclear());
+    let unreadable = StoreError::of(Op::Create, "/p", Errno::ESTALE);
+    assert!(
+        judge(Ok(()), Err(unreadable))
+            .unwrap_err()
+            .may_have_succeeded()
+    );
     let unsynced = || Err(StoreError::of(Op::Create, "/p", Errno::ENOSPC));
     let error =
         create_outcome("/p", b"ours", Ok(()), unsynced, Ok(Some(b"ours".to_vec()))).unwrap_err();
-    assert!(error.is_unclear() && error.is_full(), "{error:?}");
+    assert!(error.may_have_succeeded() && error.is_full(), "{error:?}");
 }
 
 #[test]

@@ -220,8 +220,8 @@ pub(super) fn visit(
         let dir_handle = dir
             .try_clone()
             .map_err(|e| StoreError::of(Op::List, display(&path), e))?;
-        let wanted = |name: &str| is_segment(name) || hidden(name);
-        for (name, kind) in entries_where(dir, &path, Op::List, MAX_VISITED, wanted)? {
+        let desired = |name: &str| is_segment(name) || hidden(name);
+        for (name, kind) in entries_where(dir, &path, Op::List, MAX_VISITED, desired)? {
             match kind {
                 Kind::Directory => match parent.join(&name) {
                     Ok(key) if parent.segments().count() + 1 < MAX_DEPTH => {

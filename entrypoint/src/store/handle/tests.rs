@@ -180,7 +180,7 @@ async fn a_hung_write_is_pending_until_it_returns() {
         (claimed.call.op, claimed.path()),
         (Op::Create, "claim.json")
     );
-    assert!(claimed.call.asked.elapsed() >= SHORT);
+    assert!(claimed.call.requested_at.elapsed() >= SHORT);
     for _ in 0..100 {
         let error = handle
             .put(&key("lease.json"), b"1".to_vec())
@@ -297,7 +297,7 @@ async fn a_panic_in_the_store_is_an_unclear_error_and_later_calls_work() {
     store.inject(Op::Read, Fault::Panic);
     let error = handle.put(&key("a"), b"1".to_vec()).await.unwrap_err();
     assert!(
-        matches!(error, StoreError::Crashed { .. }) && error.is_unclear(),
+        matches!(error, StoreError::Crashed { .. }) && error.may_have_succeeded(),
         "{error:?}"
     );
     handle.read(&key("a")).await.unwrap_err();

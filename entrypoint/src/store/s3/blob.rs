@@ -20,8 +20,8 @@ use uuid::Uuid;
 use super::S3Store;
 use super::error::{is_absent, translate};
 use super::http::Network;
-use crate::store::blob::Sum;
-use crate::store::{BlobReader, BlobWriter, Key, Op, StoreError, Stored, read_back};
+use crate::store::blob::StreamDigest;
+use crate::store::{BlobReader, BlobWriter, Key, Op, StoreError, StoredBlob, read_back};
 
 /// S3 allows 10,000 parts, each at least 5 MiB except the last (S3 User Guide, "Amazon S3 multipart upload limits").
 /// One part is buffered in memory, so the part size starts at 5 MiB and doubles every 2,500 parts. That allows 183 GiB
@@ -52,7 +52,7 @@ impl S3Store {
             id: None,
             parts: Vec::new(),
             buffer: Vec::new(),
-            sum: Sum::default(),
+            sum: StreamDigest::default(),
             broken: false,
         }))
     }
@@ -106,7 +106,7 @@ struct Upload {
     id: Option<MultipartId>,
     parts: Vec<PartId>,
     buffer: Vec<u8>,
-    sum: Sum,
+    sum: StreamDigest,
     broken: bool,
 }
 
@@ -159,8 +159,8 @@ impl Upload {
                 self.send(Op::Write)?;
             }
             let size = self.part();
-            let room = size.saturating_sub(self.buffer.len()).min(bytes.len());
-            let (now, later) = bytes.split_at_checked(room).unwrap_or((bytes, &[]));
+            let capacity = size.saturating_sub(self.buffer.len()).min(bytes.len());
+            let (now, later) = bytes.split_at_checked(capacity).unwrap_or((bytes, &[]));
             self.buffer.reserve_exact(size - self.buffer.len());
             self.buffer.extend_from_slice(now);
             bytes = later;
@@ -217,7 +217,7 @@ impl BlobWriter for Upload {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Stored, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
         const OP: Op = Op::Publish;
         self.usable(OP)?;
         let published = self.publish();
@@ -232,7 +232,7 @@ impl BlobWriter for Upload {
         }
         // The upload is complete, so `drop` must not abort it.
         self.id = None;
-        let stored = std::mem::take(&mut self.sum).done();
+        let stored = std::mem::take(&mut self.sum).finish();
         if found != stored.size {
             return Err(StoreError::Incomplete {
                 path: place,
@@ -292,8 +292,8 @@ impl BlobReader for Download {
         }
         let length = self.rest.len().min(buffer.len());
         let piece = self.rest.split_to(length);
-        if let Some(room) = buffer.get_mut(..length) {
-            room.copy_from_slice(&piece);
+        if let Some(capacity) = buffer.get_mut(..length) {
+            capacity.copy_from_slice(&piece);
         }
         self.read += length as u64;
         if self.read > self.size {

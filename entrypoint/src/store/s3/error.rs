@@ -28,7 +28,7 @@ pub(super) fn is_absent(error: &Error) -> bool {
 }
 
 /// Whether the requested range starts beyond the end of the object.
-pub(super) fn is_beyond(error: &Error) -> bool {
+pub(super) fn is_range_past_end(error: &Error) -> bool {
     chain(error).contains("<Code>InvalidRange</Code>")
 }
 
@@ -134,7 +134,7 @@ mod tests {
     fn an_error_response_becomes_one_line_with_code_and_message() {
         let answer = "400: <?xml?>\n<Error>\n<Code>ExpiredToken</Code>\n<Message>The token has\
                       \nexpired.</Message><X>y</X></Error>";
-        let line = log::chain(&translated(answer));
+        let line = log::error_chain(&translated(answer));
         assert!(
             line.ends_with(": S3 returned ExpiredToken: The token has expired."),
             "{line}"

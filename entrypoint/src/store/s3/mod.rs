@@ -28,12 +28,12 @@ use object_store::{
 };
 use uuid::Uuid;
 
-use self::error::{is_absent, is_beyond, translate};
+use self::error::{is_absent, is_range_past_end, translate};
 use self::http::Network;
-use super::read_back::{self, fits};
+use super::read_back::{self, check_size};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_FOLDERS, MAX_LISTED, MAX_VALUE, Op,
-    Prefix, Store, StoreError,
+    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, MAX_FOLDERS, MAX_LISTED, MAX_VALUE,
+    Op, Prefix, Store, StoreError,
 };
 use crate::config::store_key::is_segment;
 
@@ -171,9 +171,9 @@ impl S3Store {
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(translate(op, place(), error)),
         };
-        fits(&place(), found.meta.size, MAX_VALUE)?;
+        check_size(&place(), found.meta.size, MAX_VALUE)?;
         let value = found.bytes().await.map_err(|e| translate(op, place(), e))?;
-        fits(&place(), value.len() as u64, MAX_VALUE)?;
+        check_size(&place(), value.len() as u64, MAX_VALUE)?;
         Ok(Some(value.into()))
     }
 
@@ -206,7 +206,7 @@ impl Store for S3Store {
     fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key.as_str());
-        fits(&place, value.len() as u64, MAX_VALUE)?;
+        check_size(&place, value.len() as u64, MAX_VALUE)?;
         self.network.wait(async {
             if let Some(seen) = self.load(OP, key).await? {
                 return create_outcome(&place, value, Ok(()), Ok(Some(seen)));
@@ -235,7 +235,7 @@ impl Store for S3Store {
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key.as_str());
-        fits(&place, value.len() as u64, MAX_VALUE)?;
+        check_size(&place, value.len() as u64, MAX_VALUE)?;
         self.network.wait(async {
             let path = self.path(key.as_str());
             match self.s3.put(&path, value.to_vec().into()).await {
@@ -325,7 +325,7 @@ impl Store for S3Store {
         {
             Ok(piece) if piece.len() == length => Ok(Some(piece.into())),
             Ok(_) => Ok(None),
-            Err(error) if is_absent(&error) || is_beyond(&error) => Ok(None),
+            Err(error) if is_absent(&error) || is_range_past_end(&error) => Ok(None),
             Err(error) => Err(translate(Op::Read, place, error)),
         }
     }
@@ -333,12 +333,12 @@ impl Store for S3Store {
     fn blobs(
         &self,
         prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+        each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         self.network.wait(self.objects(prefix, &mut |object| {
             let size = object.size;
             Ok(match self.key_of(&object) {
-                Some(key) => each(Listed { key, size }),
+                Some(key) => each(ListedBlob { key, size }),
                 None => ControlFlow::Continue(()),
             })
         }))

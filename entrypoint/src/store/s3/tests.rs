@@ -47,7 +47,7 @@ fn a_missing_bucket_is_an_error_and_not_an_empty_store() {
         store.blob(&key("a")).map(drop).unwrap_err(),
     ] {
         assert!(matches!(error, StoreError::NoBucket { .. }), "{error:?}");
-        assert!(!error.is_unclear());
+        assert!(!error.may_have_succeeded());
     }
 }
 
@@ -115,7 +115,7 @@ fn a_server_that_ignores_conditions_gets_no_records() {
             matches!(error, StoreError::Unconditional { .. }),
             "{error:?}"
         );
-        assert!(!error.is_unclear());
+        assert!(!error.may_have_succeeded());
     }
     assert_eq!(careless.read(&key("x")).unwrap(), None);
     let whole = Prefix::root();
@@ -146,9 +146,9 @@ fn writes_to_an_unreachable_server_are_indeterminate() {
     writer.write(b"1").unwrap();
     drop(moto);
     let error = store.put(&key("a"), b"1").unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     let error = writer.finish().unwrap_err();
-    assert!(error.is_unclear(), "{error:?}");
+    assert!(error.may_have_succeeded(), "{error:?}");
     let error = store.read(&key("a")).unwrap_err();
     assert!(matches!(error, StoreError::Remote { .. }), "{error:?}");
 }
@@ -171,7 +171,7 @@ fn every_record_carries_a_checksum() {
     use std::io::{BufRead as _, BufReader, Write as _};
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let at = server.local_addr().unwrap();
-    let asked = std::thread::spawn(move || {
+    let requested = std::thread::spawn(move || {
         let (mut stream, _) = server.accept().unwrap();
         let lines = BufReader::new(stream.try_clone().unwrap()).lines();
         let head: Vec<_> = lines
@@ -192,7 +192,7 @@ fn every_record_carries_a_checksum() {
     .map(|(name, value)| (name.to_owned(), value));
     let store = S3Store::new("bucket", Prefix::root(), variables).unwrap();
     store.put(&key("a"), b"1").unwrap();
-    let head = asked.join().unwrap();
+    let head = requested.join().unwrap();
     // `printf 1 | openssl dgst -sha256 -binary | base64`
     let sum = "x-amz-checksum-sha256: a4ayc/80/OGda4BO/1o/V0etpOqiLx1JwB5S3beHW0s=";
     assert!(head.iter().any(|line| line == sum), "{head:?}");

@@ -8,7 +8,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crate::store::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store, StoreError, Stored,
+    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, Op, Prefix, Store, StoreError,
+    StoredBlob,
 };
 
 /// How long a test waits at a gate before it fails and prints the gate's state.
@@ -313,7 +314,7 @@ impl Store for FaultyStore {
     fn blobs(
         &self,
         prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+        each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let owned = prefix.clone();
         let found = self.run(Op::List, prefix.as_str(), move |real| {
@@ -419,7 +420,7 @@ impl BlobWriter for FaultyWriter {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Stored, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
         let real = self.take();
         self.store
             .run(Op::Publish, self.key.as_str(), move |_| real.finish())

@@ -17,15 +17,15 @@ use planner::observation::Observation;
 use planner::records::DataLabel;
 use planner::records::backup::BackupManifest;
 use planner::shutdown::final_backup::of_several::ClosedNode;
-use planner::shutdown::final_backup::{self, FinalBackupInput, FinalBackupWay, NoFinalBackup};
-use planner::shutdown::hand_over::{Collections, HandOverHopeless};
+use planner::shutdown::final_backup::{self, FinalBackupInput, FinalBackupMode, NoFinalBackup};
+use planner::shutdown::hand_over::{Collections, HandOverFailure};
 use qdrant_api::{Client, Cluster, ClusterInfo};
 use tokio::time::timeout;
 
-use crate::backup::final_backup::{FinalBackup, Party};
+use crate::backup::final_backup::{FinalBackup, ParticipatingNodes};
 use crate::backup::retention_settings;
 use crate::events;
-use crate::log::chain;
+use crate::log::error_chain;
 use crate::qdrant::process::Stopped;
 use crate::qdrant::{Qdrant, probe_commit};
 use crate::store::records::Depth;
@@ -40,8 +40,8 @@ const PEER_GRACE: Duration = Duration::from_secs(3);
 
 /// Why the replicas could not be handed over, and the state of the cluster at that time.
 pub(crate) struct FailedHandOver {
-    pub(crate) futile: HandOverHopeless,
-    pub(crate) seen: Observation,
+    pub(crate) hand_over_failure: HandOverFailure,
+    pub(crate) observation: Observation,
     pub(crate) collections: Collections,
     /// Whether an operator has paused the controller.
     pub(crate) paused: bool,
@@ -66,17 +66,17 @@ impl Task {
     ) -> Option<FinalBackupResult> {
         let budget = self.stop_budget;
         let retention = retention_settings(&self.config);
-        let wanted = final_backup::decide_final_backup(FinalBackupInput {
+        let desired = final_backup::decide_final_backup(FinalBackupInput {
             backups: retention.is_some(),
             paused: given.paused,
-            futile: &given.futile,
-            seen: &given.seen,
+            hand_over_failure: &given.hand_over_failure,
+            observation: &given.observation,
             collections: &given.collections,
-            left: budget.hand_over_left(began.elapsed()),
+            time_left: budget.hand_over_left(began.elapsed()),
         });
-        let (way, retention, label) = match (wanted, retention, given.seen.disk.label) {
+        let (way, retention, label) = match (desired, retention, given.observation.disk.label) {
             (Ok(way), Some(retention), Some(label)) => (way, retention, label),
-            (Err(NoFinalBackup::NotTheEnd), ..) | (Ok(_), ..) => return None,
+            (Err(NoFinalBackup::ClusterContinues), ..) | (Ok(_), ..) => return None,
             (Err(why), ..) if why.is_a_loss() => {
                 tracing::error!(event = events::FINAL_BACKUP_FAILED, "{why}");
                 return None;
@@ -91,11 +91,11 @@ impl Task {
         self.controller.abort();
         self.backups = None;
         match way {
-            FinalBackupWay::Alone | FinalBackupWay::Unmoved => {
+            FinalBackupMode::Alone | FinalBackupMode::AloneBesideRunningPeer => {
                 self.make_final_backup_alone(began, &label, interval, way)
                     .await
             }
-            FinalBackupWay::Together => {
+            FinalBackupMode::Together => {
                 self.make_final_backup_together(began, &label, interval)
                     .await
             }
@@ -107,7 +107,7 @@ impl Task {
         began: Instant,
         label: &DataLabel,
         interval: Interval,
-        way: FinalBackupWay,
+        way: FinalBackupMode,
     ) -> Option<FinalBackupResult> {
         let budget = self.stop_budget;
         tracing::info!(
@@ -116,8 +116,8 @@ impl Task {
         );
         // SIGINT drops the client connections. Only acknowledged writes matter, and those are on disk.
         let grace = match self.disk.observe().is_ok_and(|disk| disk.voters.len() > 1) {
-            true => budget.grace(began.elapsed()).min(PEER_GRACE),
-            false => budget.grace(began.elapsed()),
+            true => budget.grace_period(began.elapsed()).min(PEER_GRACE),
+            false => budget.grace_period(began.elapsed()),
         };
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
         let left = budget.hand_over_left(began.elapsed());
@@ -125,11 +125,11 @@ impl Task {
             Ok(made) => made,
             Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
         };
-        let grace = budget.grace(began.elapsed());
+        let grace = budget.grace_period(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
         let recorded = match made {
             Ok((manifest, alone)) => {
-                let left = budget.grace(began.elapsed());
+                let left = budget.grace_period(began.elapsed());
                 self.write_clean_shutdown_record(&manifest, alone, left)
                     .await
             }
@@ -142,7 +142,7 @@ impl Task {
             }
         };
         Some(FinalBackupResult {
-            stopped: better(first, second),
+            stopped: exit_to_report(first, second),
             recorded,
             handed_over: false,
         })
@@ -153,14 +153,14 @@ impl Task {
         &mut self,
         label: &DataLabel,
         interval: Interval,
-        way: FinalBackupWay,
+        way: FinalBackupMode,
         left: Duration,
     ) -> Result<(BackupManifest, Result<SoleVoter>)> {
         // Use a long timeout: Qdrant has no other clients, and one timed-out request fails the backup.
         let request_timeout = self.config.probe_timeout * 10;
         let started = self.qdrant.start_isolated(request_timeout).await;
         let client = started?;
-        let child = self.qdrant.running();
+        let child = self.qdrant.running_process();
         let work = async {
             let info = wait_for_qdrant(&client).await?;
             let peer = PeerId(info.peer_id);
@@ -171,40 +171,40 @@ impl Task {
                 repository: true,
                 write_fence: self.qdrant.has_write_fence(),
             };
-            let party = Party::from([(peer, ourselves)]);
+            let party = ParticipatingNodes::from([(peer, ourselves)]);
             let last = self.final_backup(way, &client, (peer, party), label, interval, left);
             let manifest = last.make(&mut BTreeSet::new()).await?;
             Ok((manifest, confirm_sole_voter(&client).await))
         };
         tokio::select! {
             made = work => made,
-            () = Qdrant::ended(child) => Err(anyhow!("Qdrant exited unexpectedly")),
+            () = Qdrant::wait_for_exit(child) => Err(anyhow!("Qdrant exited unexpectedly")),
         }
     }
 
-    /// Prepares the final backup that the local `peer` coordinates for the nodes in `party`.
+    /// Prepares the final backup that the local `peer` coordinates for the nodes in `participants`.
     pub(super) fn final_backup(
         &self,
-        way: FinalBackupWay,
+        mode: FinalBackupMode,
         client: &Client,
-        (peer, party): (PeerId, Party),
+        (peer, participants): (PeerId, ParticipatingNodes),
         label: &DataLabel,
         interval: Interval,
-        left: Duration,
+        time_left: Duration,
     ) -> FinalBackup {
         FinalBackup {
             client: client.clone(),
             backup_store: self.backup_store.at_normal_priority(),
             task: self.settings.task.clone(),
             peer,
-            party,
-            shared_status: self.shared_status.clone(),
-            way,
+            participants,
+            shared_state: self.shared_state.clone(),
+            mode,
             label: label.clone(),
             repository: self.config.uses_repository(),
             storage: self.config.qdrant.storage_path.clone(),
             interval,
-            left,
+            time_left,
         }
     }
 
@@ -242,17 +242,18 @@ impl Task {
     async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
         let store = self.store_records.observe(Depth::Generations).await;
         let disk = self.disk.observe()?;
-        let runs = self.qdrant.running().is_some();
+        let runs = self.qdrant.running_process().is_some();
         let task = &self.settings.task;
-        let end = destruction::may_end(&disk, runs, &store, alone, manifest, task)
-            .map_err(|refused| anyhow!("{refused}"))?;
+        let end =
+            destruction::may_record_clean_shutdown(&disk, runs, &store, alone, manifest, task)
+                .map_err(|refused| anyhow!("{refused}"))?;
         let label = disk.label.context("the data label is missing")?;
         let ended = DataLabel {
-            ended: Some(end.backup),
+            final_backup: Some(end.backup),
             ..label
         };
         self.disk.write_label(&ended)?;
-        let existing = self.store_records.end(&end).await;
+        let existing = self.store_records.record_clean_shutdown(&end).await;
         match existing? {
             None => Ok(()),
             Some(other) => Err(anyhow!(
@@ -265,7 +266,7 @@ impl Task {
 
 /// Qdrant exits twice, before and after a final backup; this chooses which exit to report. A clean first exit has
 /// already flushed the data, so it takes precedence over a second exit that was forced, possibly during startup.
-pub(crate) fn better(first: Stopped, second: Option<Stopped>) -> Stopped {
+pub(crate) fn exit_to_report(first: Stopped, second: Option<Stopped>) -> Stopped {
     let clean = |stopped: &Stopped| !stopped.forced && stopped.exit.exit_code() == 0;
     match second {
         Some(second) if clean(&second) || !clean(&first) => second,
@@ -279,7 +280,7 @@ async fn wait_for_qdrant(client: &Client) -> Result<ClusterInfo> {
             Ok(Cluster::Enabled(info)) => return Ok(info),
             Ok(Cluster::Disabled) => bail!("Qdrant's cluster mode is disabled"),
             // Qdrant is still loading its data.
-            Err(error) => tracing::debug!("Waiting for Qdrant to start: {}", chain(&error)),
+            Err(error) => tracing::debug!("Waiting for Qdrant to start: {}", error_chain(&error)),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -302,7 +303,7 @@ async fn confirm_sole_voter(client: &Client) -> Result<SoleVoter> {
     Ok(SoleVoter {
         peer: PeerId(info.peer_id),
         peers,
-        leads: true,
-        commits: true,
+        is_leader: true,
+        can_commit: true,
     })
 }

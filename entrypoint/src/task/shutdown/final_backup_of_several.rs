@@ -15,7 +15,7 @@ use planner::observation::Probe;
 use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupOrigin};
-use planner::shutdown::final_backup::FinalBackupWay;
+use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::{
     ClosedNode, Participants, SharedBackupDecision, SharedBackupWaits, SharedShutdown,
 };
@@ -23,14 +23,14 @@ use planner::shutdown::final_backup::{self, NoFinalBackup};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::backup::current_work::CurrentWork;
+use crate::backup::current_assignment::CurrentAssignment;
 use crate::backup::final_backup::FinalBackup;
 use crate::backup::run::FailedReplicas;
 use crate::backup::worker::BackupWorker;
 use crate::events;
 use crate::qdrant::probe_commit;
 use crate::task::Task;
-use crate::task::shutdown::final_backup::{FinalBackupResult, better};
+use crate::task::shutdown::final_backup::{FinalBackupResult, exit_to_report};
 
 /// The minimum delay between iterations while waiting for the other tasks.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -72,13 +72,13 @@ impl Task {
             event = events::FINAL_BACKUP,
             "Closing Qdrant to clients for a final backup with the other stopping tasks"
         );
-        let grace = budget.grace(began.elapsed());
+        let grace = budget.grace_period(began.elapsed());
         // Qdrant accepts no writes from this moment on, however long it takes to exit.
         let at = Instant::now();
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
-        self.shared_status.send_modify(|shared_status| {
-            let status = &mut shared_status.status;
-            status.shut = Some(at);
+        self.shared_state.send_modify(|shared_state| {
+            let status = &mut shared_state.status;
+            status.closed_at = Some(at);
             // The Raft role and voter status belonged to the Qdrant process that has just exited.
             (status.is_voter, status.role) = (None, None);
         });
@@ -104,10 +104,10 @@ impl Task {
                     "The only other peer is dead and every shard has a local replica; making the final backup alone"
                 );
                 let alone = self
-                    .make_final_backup_alone(began, label, interval, FinalBackupWay::Alone)
+                    .make_final_backup_alone(began, label, interval, FinalBackupMode::Alone)
                     .await;
                 return alone.map(|alone| FinalBackupResult {
-                    stopped: better(first, Some(alone.stopped)),
+                    stopped: exit_to_report(first, Some(alone.stopped)),
                     ..alone
                 });
             }
@@ -133,10 +133,10 @@ impl Task {
                 "Final backup failed: {why:#}"
             ),
         }
-        let grace = budget.grace(began.elapsed());
+        let grace = budget.grace_period(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
         Some(FinalBackupResult {
-            stopped: better(first, second),
+            stopped: exit_to_report(first, second),
             // This task cannot know whether all other tasks have stopped, so it writes no clean-shutdown record, and
             // the next task must wait for the loss timeout.
             recorded: false,
@@ -154,14 +154,14 @@ impl Task {
         let request_timeout = self.config.probe_timeout * 3;
         self.qdrant.start_closed_to_clients(request_timeout).await?;
         // Stop announcing a scheduled backup that was interrupted.
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.backups.running = None;
-            shared_status.signals.backup.is_running = false;
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.backups.running = None;
+            shared_state.signals.backup.is_running = false;
         });
         // Use a long timeout, because one timed-out request fails the backup.
         let client = self.qdrant.client().with_timeout(request_timeout * 3);
-        let (calls, called) = CurrentWork::new();
-        self.calls = calls;
+        let (calls, called) = CurrentAssignment::new();
+        self.current_backup = calls;
         let task = self.settings.task.clone();
         let worker = BackupWorker::new(
             self.backup_store.at_normal_priority(),
@@ -175,27 +175,30 @@ impl Task {
         let mut waits = LastLogged::default();
         let mut failed = FailedReplicas::new();
         loop {
-            let child = self.qdrant.running();
+            let child = self.qdrant.running_process();
             if child.is_none() {
                 bail!("Qdrant exited unexpectedly");
             }
             let observed = self.observe_while_stopping().await;
             let own = self.ourselves();
             let (observed, collections) = observed.context("cannot read this task's disk")?;
-            let verdict = together.verdict(&self.settings, &observed.seen, own, observed.passed);
-            if verdict != SharedBackupDecision::Out && observed.decision.action == Action::Kill {
+            let verdict =
+                together.decide(&self.settings, &observed.observation, own, observed.elapsed);
+            if verdict != SharedBackupDecision::RemovedFromCluster
+                && observed.decision.action == Action::KillQdrant
+            {
                 bail!("{}", observed.decision.reason);
             }
             // Cancel the backup if any peer still accepts writes, because the backup would miss them.
             let open = matches!(
                 verdict,
-                SharedBackupDecision::Wait(SharedBackupWaits::Open(_))
+                SharedBackupDecision::Wait(SharedBackupWaits::PeerOpenToClients(_))
             );
             if open {
                 running = None;
             }
             match verdict {
-                SharedBackupDecision::Make(party)
+                SharedBackupDecision::MakeBackup(party)
                     if running
                         .as_ref()
                         .is_none_or(|running| running.has_other_participants(&party)) =>
@@ -209,7 +212,7 @@ impl Task {
                     let left = self.stop_budget.hand_over_left(began.elapsed());
                     let last = ours.map(|(peer, _)| {
                         self.final_backup(
-                            FinalBackupWay::Together,
+                            FinalBackupMode::Together,
                             &client,
                             (*peer, party.peers.clone()),
                             label,
@@ -221,14 +224,16 @@ impl Task {
                     let made = AbortOnDropHandle::new(tokio::spawn(made));
                     running = Some(RunningBackup { peers, made });
                 }
-                SharedBackupDecision::Make(_) => {}
-                SharedBackupDecision::Out => return Ok(Outcome::Out),
-                SharedBackupDecision::GoesOn(peer) => return Ok(Outcome::GoesOn(peer)),
-                SharedBackupDecision::Left(us) => match final_backup::all_here(&collections, us) {
-                    Ok(()) => return Ok(Outcome::Left),
-                    Err(NoFinalBackup::Unread(why)) => waits.log(why),
-                    Err(why) => bail!("the cluster has no leader, and {why:#}"),
-                },
+                SharedBackupDecision::MakeBackup(_) => {}
+                SharedBackupDecision::RemovedFromCluster => return Ok(Outcome::Out),
+                SharedBackupDecision::ClusterContinues(peer) => return Ok(Outcome::GoesOn(peer)),
+                SharedBackupDecision::OnlyOtherPeerDead(us) => {
+                    match final_backup::ensure_all_replicas_local(&collections, us) {
+                        Ok(()) => return Ok(Outcome::Left),
+                        Err(NoFinalBackup::Unreadable(why)) => waits.log(why),
+                        Err(why) => bail!("the cluster has no leader, and {why:#}"),
+                    }
+                }
                 SharedBackupDecision::Wait(why) => waits.log(why.to_string()),
             }
             tokio::time::sleep(PAUSE).await;
@@ -254,14 +259,14 @@ impl Task {
     }
 
     fn ourselves(&self) -> ClosedNode {
-        let shut = self.shared_status.borrow().status.shut;
+        let shut = self.shared_state.borrow().status.closed_at;
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
             // Measure the time until the last probe, so that it is comparable to the durations that the other tasks
             // reported.
             since: shut.map_or(Duration::ZERO, |at| {
-                self.observer.asked().saturating_duration_since(at)
+                self.observer.last_probed_at().saturating_duration_since(at)
             }),
             repository: true,
             write_fence: self.qdrant.has_write_fence(),
@@ -277,10 +282,10 @@ impl Task {
                 return;
             };
             let takes_part = |probe: &Probe| match probe {
-                Probe::Task { report, .. } => report.details.shut.is_some(),
+                Probe::Task { report, .. } => report.details.closed_for.is_some(),
                 _ => false,
             };
-            if !observed.seen.peers.values().any(takes_part) {
+            if !observed.observation.peers.values().any(takes_part) {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
@@ -296,11 +301,11 @@ impl Task {
     /// Whether `backup` has finished and is a final backup of this generation.
     async fn is_final(&self, backup: BackupId, label: &DataLabel) -> bool {
         match self.backup_store.manifest(backup).await {
-            RecordRead::Good(manifest) => {
+            RecordRead::Valid(manifest) => {
                 let ours = manifest.source.generation == label.generation;
-                ours && manifest.origin == BackupOrigin::Stop
+                ours && manifest.origin == BackupOrigin::Final
             }
-            RecordRead::Absent | RecordRead::Refused(_) | RecordRead::Unread(_) => false,
+            RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => false,
         }
     }
 }

@@ -10,7 +10,8 @@ use planner::decision::Action;
 use planner::observation::Observation;
 use planner::observed::Observed;
 use planner::shutdown::hand_over::{
-    self, Collections, HandOver, HandOverDecision, HandOverHopeless, HandOverInput, ShortShard,
+    self, Collections, HandOver, HandOverDecision, HandOverFailure, HandOverInput,
+    UnderReplicatedShard,
 };
 use tokio::time::timeout;
 
@@ -22,7 +23,7 @@ use crate::runtime::cluster::observe_cluster;
 use crate::runtime::pause;
 use crate::task::decision_log;
 use crate::task::shutdown::final_backup::FailedHandOver;
-use crate::task::{ObservedRound, Task};
+use crate::task::{ObservedIteration, Task};
 
 struct HandOverResult {
     /// Qdrant must stop at once rather than keep serving, for example because its elections could disrupt the cluster.
@@ -41,17 +42,17 @@ impl Task {
     ///
     /// Returns Qdrant's exit code, or 0 if Qdrant was not running or had to be killed after a successful handover.
     pub(crate) async fn stop(&mut self, began: Instant, why: &str) -> i32 {
-        self.ending = true;
+        self.is_stopping = true;
         // An open snapshot stream would delay Qdrant's exit.
-        self.calls.end();
-        self.orders.end();
-        self.shared_status.send_modify(|shared_status| {
-            shared_status.status.phase = "stopping".to_owned();
-            shared_status.status.reason = why.to_owned();
-            shared_status.status.since = Timestamp::now();
-            shared_status.status.ready = false;
-            shared_status.status.ready_reason = "stopping".to_owned();
-            shared_status.status.details.ending = true;
+        self.current_backup.cancel();
+        self.current_verification.cancel();
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.phase = "stopping".to_owned();
+            shared_state.status.reason = why.to_owned();
+            shared_state.status.since = Timestamp::now();
+            shared_state.status.ready = false;
+            shared_state.status.ready_reason = "stopping".to_owned();
+            shared_state.status.details.is_stopping = true;
         });
         let budget = self.stop_budget;
         self.linger(began);
@@ -62,8 +63,8 @@ impl Task {
             ..
         } = ended;
         // Tell the controller that clients no longer need this peer to stay in Raft.
-        self.shared_status
-            .send_modify(|shared_status| shared_status.status.details.lingers = Some(false));
+        self.shared_state
+            .send_modify(|shared_state| shared_state.status.details.is_lingering = Some(false));
         self.leadership.send_replace(None);
         // Stop a running restore, or its partial changes would end up in the final backup.
         self.restorer.abort();
@@ -74,27 +75,29 @@ impl Task {
         let handed_over = handed_over || last.as_ref().is_some_and(|last| last.handed_over);
         let missed =
             ended.missed && !handed_over && !last.as_ref().is_some_and(|last| last.recorded);
-        let child = self.qdrant.running();
+        let child = self.qdrant.running_process();
         if child.is_some() && !stop_now {
             let linger = budget.linger_left(began.elapsed());
-            let _ = timeout(linger, Qdrant::ended(child)).await;
+            let _ = timeout(linger, Qdrant::wait_for_exit(child)).await;
         }
         // Abort the controller first, so that a request cut off by Qdrant's exit is not logged as a failure.
         self.controller.abort();
         let elapsed = began.elapsed();
         let stopped = self
             .qdrant
-            .stop(budget.signal(elapsed), budget.grace(elapsed))
+            .stop(budget.signal(elapsed), budget.grace_period(elapsed))
             .await
             .or(last.map(|last| last.stopped));
         if !missed {
             // Remove the member record so that the other tasks need not wait for a timeout. If the store hangs, they
             // just wait longer.
-            let left = budget.grace(began.elapsed()).min(self.config.probe_timeout);
+            let left = budget
+                .grace_period(began.elapsed())
+                .min(self.config.probe_timeout);
             if let Ok(Err(error)) = timeout(left, self.store_records.remove_own_record()).await {
                 tracing::debug!(
                     "Failed to remove this task's member record: {}",
-                    crate::log::chain(&error)
+                    crate::log::error_chain(&error)
                 );
             }
         }
@@ -119,8 +122,8 @@ impl Task {
     /// Publishes in the node report whether this peer should stay in Raft for clients that still have its address.
     fn linger(&self, began: Instant) {
         let lingers = !self.stop_budget.in_raft_left(began.elapsed()).is_zero();
-        self.shared_status.send_if_modified(|shared_status| {
-            let recorded = &mut shared_status.status.details.lingers;
+        self.shared_state.send_if_modified(|shared_state| {
+            let recorded = &mut shared_state.status.details.is_lingering;
             recorded.replace(lingers) != Some(lingers)
         });
     }
@@ -129,7 +132,7 @@ impl Task {
     async fn hand_over(&mut self, began: Instant) -> HandOverResult {
         let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
         let paused = self.paused().await;
-        let held = paused || self.config.repair_mode == RepairMode::DryRun;
+        let is_controller_paused = paused || self.config.repair_mode == RepairMode::DryRun;
         let backups = retention_settings(&self.config).is_some();
         let half = self.stop_budget.hand_over_left(Duration::ZERO) / 2;
         let mut handover = HandOver::default();
@@ -141,15 +144,15 @@ impl Task {
                 break;
             };
             let look = HandOverInput {
-                seen: &observed.seen,
+                observation: &observed.observation,
                 collections: &collections,
-                held,
-                lingers: !self.stop_budget.in_raft_left(began.elapsed()).is_zero(),
+                is_controller_paused,
+                is_lingering: !self.stop_budget.in_raft_left(began.elapsed()).is_zero(),
                 backup_is_due: backups && left(began, self) <= half,
-                passed: observed.passed,
+                elapsed: observed.elapsed,
             };
-            let verdict = handover.verdict(&self.settings, look);
-            let missed = hand_over::is_missed(Some(&verdict), &observed.seen);
+            let verdict = handover.decide(&self.settings, look);
+            let missed = hand_over::may_still_be_in_raft(Some(&verdict), &observed.observation);
             match verdict {
                 HandOverDecision::Done { quiet } => {
                     let took = began.elapsed().as_millis();
@@ -166,22 +169,22 @@ impl Task {
                         failed: None,
                     };
                 }
-                HandOverDecision::GiveUp(why) => {
-                    self.log_under_replicated(Some(&why), &observed.seen, &collections);
+                HandOverDecision::Abandon(why) => {
+                    self.log_under_replicated(Some(&why), &observed.observation, &collections);
                     return HandOverResult {
                         stop_now: false,
                         missed,
                         handed_over: false,
                         failed: Some(FailedHandOver {
-                            futile: why,
-                            seen: observed.seen,
+                            hand_over_failure: why,
+                            observation: observed.observation,
                             collections,
                             paused,
                         }),
                     };
                 }
                 // Fencing takes priority over the handover: Qdrant must stop serving immediately.
-                HandOverDecision::Wait if observed.decision.action == Action::Kill => {
+                HandOverDecision::Wait if observed.decision.action == Action::KillQdrant => {
                     tracing::warn!(
                         event = events::HANDOVER_SHORT,
                         "Handover aborted: {}",
@@ -194,7 +197,7 @@ impl Task {
                         failed: None,
                     };
                 }
-                HandOverDecision::Wait => last = Some((observed.seen, collections)),
+                HandOverDecision::Wait => last = Some((observed.observation, collections)),
             }
             let pause = self
                 .config
@@ -207,7 +210,7 @@ impl Task {
                 true => pause,
                 false => pause.min(lingers),
             };
-            let _ = timeout(pause, Qdrant::ended(self.qdrant.running())).await;
+            let _ = timeout(pause, Qdrant::wait_for_exit(self.qdrant.running_process())).await;
         }
         match last {
             Some((seen, collections)) => self.log_under_replicated(None, &seen, &collections),
@@ -225,15 +228,17 @@ impl Task {
     }
 
     /// Runs one iteration without its action. Returns `None` if the local disk cannot be read.
-    pub(crate) async fn observe_while_stopping(&mut self) -> Option<(ObservedRound, Collections)> {
+    pub(crate) async fn observe_while_stopping(
+        &mut self,
+    ) -> Option<(ObservedIteration, Collections)> {
         let disk = self.disk.observe().ok()?;
         let observed = self.observe_and_decide(disk).await;
-        let record = decision_log::decision(&observed.seen, &observed.decision);
-        let alarms = self.alarms(&observed.seen, &observed.decision);
-        self.publish(&observed.seen, &observed.decision, &record, alarms);
+        let record = decision_log::decision(&observed.observation, &observed.decision);
+        let alarms = self.alarms(&observed.observation, &observed.decision);
+        self.publish(&observed.observation, &observed.decision, &record, alarms);
         // This read needs a timeout: Qdrant queries other peers about remote shards, and they may have stopped already.
-        let copies = observe_cluster::read_replicas(self.qdrant.client());
-        let collections = match timeout(self.config.probe_timeout, copies).await {
+        let replicas = observe_cluster::read_replicas(self.qdrant.client());
+        let collections = match timeout(self.config.probe_timeout, replicas).await {
             Ok(collections) => collections,
             Err(_) => Observed::Unknown("timed out reading the collections from Qdrant".to_owned()),
         };
@@ -241,35 +246,35 @@ impl Task {
     }
 
     async fn paused(&self) -> bool {
-        let asked = timeout(self.config.probe_timeout, pause::read(self.qdrant.client())).await;
+        let requested = timeout(self.config.probe_timeout, pause::read(self.qdrant.client())).await;
         // If the pause cannot be read, assume that the controller is not paused: a futile handover only costs time.
-        matches!(asked, Ok(Ok(Some(_))))
+        matches!(requested, Ok(Ok(Some(_))))
     }
 
     /// Logs the shards that become under-replicated when this task stops. `why` is `None` if the handover timed out.
     fn log_under_replicated(
         &self,
-        why: Option<&HandOverHopeless>,
-        seen: &Observation,
+        why: Option<&HandOverFailure>,
+        observation: &Observation,
         collections: &Collections,
     ) {
-        if why == Some(&HandOverHopeless::NoPeer) {
+        if why == Some(&HandOverFailure::NoPeer) {
             return;
         }
         let (timed_out, expected) = (
             why.is_none(),
-            why.is_some_and(HandOverHopeless::is_the_end_of_all),
+            why.is_some_and(HandOverFailure::is_whole_cluster_stopping),
         );
         let why = why.map_or_else(|| "the deadline has passed".to_owned(), ToString::to_string);
         let unread = match collections {
             Observed::Unknown(why) => Some(why.as_str()),
             Observed::Known(_) => None,
         };
-        let short = hand_over::short_shards(&self.settings, seen, collections);
-        let shards: Vec<_> = short.iter().map(ShortShard::to_string).collect();
+        let short = hand_over::under_replicated_shards(&self.settings, observation, collections);
+        let shards: Vec<_> = short.iter().map(UnderReplicatedShard::to_string).collect();
         let shards = shards.join(", ");
         let last = short.iter().find(|short| short.elsewhere == 0);
-        if let Some(ShortShard { shard, .. }) = last.filter(|_| timed_out) {
+        if let Some(UnderReplicatedShard { shard, .. }) = last.filter(|_| timed_out) {
             tracing::error!(
                 event = events::FINAL_BACKUP_FAILED,
                 shards,

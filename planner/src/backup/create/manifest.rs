@@ -7,7 +7,7 @@
 
 use core::fmt;
 
-use crate::backup::create::plan::{CollectionDescriptions, is_lost};
+use crate::backup::create::plan::{CollectionDescriptions, is_source_lost};
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::observed::Observed;
 use crate::records::backup::ids::CollectionIndex;
@@ -15,7 +15,7 @@ use crate::records::backup::layout;
 use crate::records::backup::missing::{CheckedWhen, Missing, MissingReason};
 use crate::records::backup::{
     BackupManifest, BackupPlan, BackupSource, CollectionDescription, CollectionEntry, FileEntry,
-    Holder, PartOutcome, PartRecord, PlannedCollection, StoredFile,
+    PartOutcome, PartRecord, PlannedCollection, SourceNode, StoredFile,
 };
 use crate::repair::cluster_view::{ClusterView, ReplicaState};
 use crate::time::Utc;
@@ -28,7 +28,7 @@ pub struct ClusterAtEnd<'a> {
     /// The current peers and replicas.
     pub view: &'a ClusterView,
     /// The current configuration of each collection.
-    pub described: &'a CollectionDescriptions,
+    pub descriptions: &'a CollectionDescriptions,
     /// The task that finishes the backup, and its generation.
     pub source: &'a BackupSource,
     /// The current wall-clock time.
@@ -41,20 +41,20 @@ pub enum NoManifest {
     /// The plan is from another generation, and a backup must not mix data from two generations.
     OtherGeneration,
     /// The collections could not be listed. Holds the error message.
-    Unread(String),
+    Unreadable(String),
     /// Every collection in the plan has been deleted.
     Empty,
     /// No collection is complete, so nothing could be restored from the backup.
-    NothingWhole(Vec<(CollectionName, Missing)>),
+    NothingComplete(Vec<(CollectionName, Missing)>),
 }
 
 impl fmt::Display for NoManifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherGeneration => f.write_str("the backup was planned in another generation"),
-            Self::Unread(why) => write!(f, "cannot list the collections: {why}"),
+            Self::Unreadable(why) => write!(f, "cannot list the collections: {why}"),
             Self::Empty => f.write_str("all collections in the backup have been deleted"),
-            Self::NothingWhole(all) => {
+            Self::NothingComplete(all) => {
                 f.write_str("no collection is complete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
@@ -64,41 +64,41 @@ impl fmt::Display for NoManifest {
 }
 
 /// The planned shards that have no part record (the record of an upload's result) yet.
-pub fn outstanding<'a>(
+pub fn shards_without_result<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
-) -> Vec<(CollectionIndex, ShardId, &'a Holder)> {
+) -> Vec<(CollectionIndex, ShardId, &'a SourceNode)> {
     let planned = plan.collections.iter().flat_map(|collection| {
         let shards = collection.shards.iter();
         shards.map(|(shard, holder)| (collection.index, *shard, holder))
     });
     planned
-        .filter(|(index, shard, holder)| part(parts, *index, *shard, holder).is_none())
+        .filter(|(index, shard, holder)| upload_result(parts, *index, *shard, holder).is_none())
         .collect()
 }
 
 /// The shards without an upload result that the backup still waits for. Shards whose source replica is certainly lost
 /// are excluded, so that they do not delay the rest of the backup.
-pub fn awaited<'a>(
+pub fn awaited_shards<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
     view: &ClusterView,
-) -> Vec<(CollectionIndex, ShardId, &'a Holder)> {
+) -> Vec<(CollectionIndex, ShardId, &'a SourceNode)> {
     let name = |index| {
         plan.collections
             .iter()
             .find(|collection| collection.index == index)
     };
-    let may_come = |(index, shard, holder): &(CollectionIndex, ShardId, &Holder)| {
+    let may_come = |(index, shard, holder): &(CollectionIndex, ShardId, &SourceNode)| {
         name(*index).is_some_and(|collection| {
             let of = ShardRef {
                 collection: collection.name.clone(),
                 shard: *shard,
             };
-            !is_lost(view, &of, holder)
+            !is_source_lost(view, &of, holder)
         })
     };
-    outstanding(plan, parts)
+    shards_without_result(plan, parts)
         .into_iter()
         .filter(may_come)
         .collect()
@@ -118,9 +118,9 @@ pub fn create_manifest(
     }
     let now = match &end.view.collections {
         Observed::Known(now) => now,
-        Observed::Unknown(why) => return Err(NoManifest::Unread(why.clone())),
+        Observed::Unknown(why) => return Err(NoManifest::Unreadable(why.clone())),
     };
-    let mut deleted = plan.deleted.clone();
+    let mut deleted_collections = plan.deleted_collections.clone();
     let (present, gone): (Vec<_>, Vec<_>) = plan
         .collections
         .iter()
@@ -130,9 +130,9 @@ pub fn create_manifest(
         .map(|planned| entry(plan, planned, parts, end))
         .collect();
     for planned in gone {
-        if move_aliases(planned, &mut collections, end.described) {
+        if move_aliases(planned, &mut collections, end.descriptions) {
             // The deletion is certain, because it was observed in the generation that planned the backup.
-            deleted.insert(planned.name.clone(), plan.backup);
+            deleted_collections.insert(planned.name.clone(), plan.backup);
         } else {
             // List the collection as incomplete, so that a restore takes it and its aliases from an earlier backup.
             collections.push(CollectionEntry {
@@ -154,7 +154,7 @@ pub fn create_manifest(
     }
     if collections.iter().all(|entry| !entry.complete) {
         let first = |entry: CollectionEntry| Some((entry.name, entry.missing.into_iter().next()?));
-        return Err(NoManifest::NothingWhole(
+        return Err(NoManifest::NothingComplete(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
@@ -162,13 +162,13 @@ pub fn create_manifest(
         format: plan.format,
         backup: plan.backup,
         origin: plan.origin,
-        asked: plan.asked.clone(),
+        requester: plan.requester.clone(),
         scope: plan.scope.clone(),
         source: end.source.clone(),
         started: plan.planned,
         ended: end.now,
         collections,
-        deleted,
+        deleted_collections,
     })
 }
 
@@ -249,11 +249,11 @@ fn unchanged(planned: &PlannedCollection, end: ClusterAtEnd<'_>) -> Result<(), M
     let Some(before) = &planned.description else {
         return Ok(()); // The plan already records why there is no description.
     };
-    let after = match end.described.get(&planned.name) {
+    let after = match end.descriptions.get(&planned.name) {
         Some(Observed::Known(after)) => after,
-        Some(Observed::Unknown(why)) => return Err(MissingReason::Unread(why.clone())),
+        Some(Observed::Unknown(why)) => return Err(MissingReason::Unreadable(why.clone())),
         None => {
-            return Err(MissingReason::Unread(
+            return Err(MissingReason::Unreadable(
                 "its configuration was not requested".to_owned(),
             ));
         }
@@ -263,7 +263,7 @@ fn unchanged(planned: &PlannedCollection, end: ClusterAtEnd<'_>) -> Result<(), M
     {
         return Err(MissingReason::Resharding);
     }
-    let sharding_of = |d: &CollectionDescription| (d.sharding, d.shards, d.keys.clone());
+    let sharding_of = |d: &CollectionDescription| (d.sharding, d.shards, d.shard_keys.clone());
     let same = sharding_of(before) == sharding_of(after) && params(before) == params(after);
     same.then_some(()).ok_or(MissingReason::Changed)
 }
@@ -277,14 +277,14 @@ fn file(
     plan: &BackupPlan,
     planned: &PlannedCollection,
     shard: ShardId,
-    holder: &Holder,
+    holder: &SourceNode,
     parts: &[PartRecord],
     view: &ClusterView,
 ) -> Result<FileEntry, MissingReason> {
     let peer = holder.peer;
-    let part =
-        part(parts, planned.index, shard, holder).ok_or(MissingReason::NotDelivered { peer })?;
-    let stray = |why: &str| MissingReason::Stray {
+    let part = upload_result(parts, planned.index, shard, holder)
+        .ok_or(MissingReason::NotDelivered { peer })?;
+    let stray = |why: &str| MissingReason::ResultContradictsPlan {
         peer,
         why: why.to_owned(),
     };
@@ -301,7 +301,7 @@ fn file(
         return Err(stray("it belongs to another collection"));
     }
     let taken = match &part.outcome {
-        PartOutcome::Taken(taken) => taken,
+        PartOutcome::Stored(taken) => taken,
         PartOutcome::Failed(why) => {
             let why = why.clone();
             return Err(MissingReason::Failed { peer, why });
@@ -313,7 +313,7 @@ fn file(
     };
     active_throughout(taken, view, &of, holder)?;
     Ok(FileEntry {
-        path: layout::payload(planned.index, shard, peer),
+        path: layout::shard_file_path(planned.index, shard, peer),
         bytes: taken.bytes,
         sha256: taken.sha256,
         tree: taken.tree,
@@ -322,8 +322,8 @@ fn file(
         task: holder.task.clone(),
         started: taken.started,
         ended: taken.ended,
-        before: taken.before,
-        after: taken.after,
+        points_before: taken.points_before,
+        points_after: taken.points_after,
     })
 }
 
@@ -331,7 +331,7 @@ fn active_throughout(
     taken: &StoredFile,
     view: &ClusterView,
     of: &ShardRef,
-    holder: &Holder,
+    holder: &SourceNode,
 ) -> Result<(), MissingReason> {
     let peer = holder.peer;
     let own = [
@@ -355,11 +355,11 @@ fn active_throughout(
 }
 
 /// Finds the record of the upload result for one planned shard.
-pub(super) fn part<'a>(
+pub(super) fn upload_result<'a>(
     parts: &'a [PartRecord],
     index: CollectionIndex,
     shard: ShardId,
-    holder: &Holder,
+    holder: &SourceNode,
 ) -> Option<&'a PartRecord> {
     let mut parts = parts.iter();
     parts.find(|part| part.index == index && part.shard == shard && part.holder == *holder)

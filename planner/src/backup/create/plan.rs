@@ -25,12 +25,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
-use crate::records::backup::check_manifest::shards;
+use crate::records::backup::check_manifest::check_shards;
 use crate::records::backup::ids::{BackupId, CollectionIndex};
 use crate::records::backup::missing::{Missing, MissingReason};
 use crate::records::backup::{
     BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription, CollectionEntry,
-    FORMAT, Holder, PlannedCollection, REPOSITORY_FORMAT, Requester,
+    FORMAT, PlannedCollection, REPOSITORY_FORMAT, Requester, SourceNode,
 };
 use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard, Transfer};
 use crate::repair::liveness::Liveness;
@@ -72,7 +72,7 @@ pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
     let Observed::Known(all) = &mut view.collections else {
         return;
     };
-    for (name, earlier) in measured.known() {
+    for (name, earlier) in measured.readable_collections() {
         let Some(Observed::Known(collection)) = all.get_mut(name) else {
             continue;
         };
@@ -87,31 +87,31 @@ pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
 
 /// The parameters of a backup to be planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupOrder {
+pub struct BackupPlanInput {
     /// The ID of the new backup.
     pub backup: BackupId,
     /// What triggered the backup.
     pub origin: BackupOrigin,
     /// The requester, for a manual backup.
-    pub asked: Option<Requester>,
+    pub requester: Option<Requester>,
     /// Which collections to back up.
     pub scope: BackupScope,
     /// The cluster, generation and Qdrant version to record in the backup.
     pub source: BackupSource,
     /// Whether to store shards in the restic repository. Applies only if every live task supports it.
-    pub repository: bool,
+    pub uses_repository: bool,
     /// The current wall-clock time.
     pub now: Utc,
     /// Collections that a manual restore is still filling. They are not backed up.
-    pub unfinished: BTreeSet<CollectionName>,
+    pub partly_restored: BTreeSet<CollectionName>,
     /// Replicas that could not be read for the previous backup.
-    pub failed_before: BTreeSet<(ShardRef, PeerId)>,
+    pub failed_replicas: BTreeSet<(ShardRef, PeerId)>,
     /// How long ago each peer stopped serving clients. Among the Active replicas, the planner prefers the one that
     /// accepted client writes last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
     /// clients, or if every Active replica is known to have every acknowledged write.
-    pub shut: BTreeMap<PeerId, Duration>,
+    pub closed_for: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
-    pub previous: PreviousSources,
+    pub previous_sources: PreviousSources,
     /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deleted`].
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
@@ -120,22 +120,22 @@ pub struct BackupOrder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoPlan {
     /// The collections could not be listed. Holds the error message.
-    Unread(String),
+    Unreadable(String),
     /// The cluster has no collections.
     Empty,
     /// The requested collection does not exist.
     NoSuchCollection(CollectionName),
     /// Every collection would be incomplete.
-    NothingWhole(Vec<(CollectionName, Missing)>),
+    NothingComplete(Vec<(CollectionName, Missing)>),
 }
 
 impl fmt::Display for NoPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unread(why) => write!(f, "cannot list the collections: {why}"),
+            Self::Unreadable(why) => write!(f, "cannot list the collections: {why}"),
             Self::Empty => f.write_str("there are no collections to back up"),
             Self::NoSuchCollection(name) => write!(f, "collection {name} does not exist"),
-            Self::NothingWhole(all) => {
+            Self::NothingComplete(all) => {
                 f.write_str("every collection would be incomplete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
@@ -149,30 +149,30 @@ impl fmt::Display for NoPlan {
 /// # Errors
 /// Fails if no collection can be backed up completely.
 pub fn plan_backup(
-    order: &BackupOrder,
+    order: &BackupPlanInput,
     view: &ClusterView,
     described: &CollectionDescriptions,
 ) -> Result<BackupPlan, NoPlan> {
     let all = match &view.collections {
         Observed::Known(all) => all,
-        Observed::Unknown(why) => return Err(NoPlan::Unread(why.clone())),
+        Observed::Unknown(why) => return Err(NoPlan::Unreadable(why.clone())),
     };
     let mut finished = all
         .iter()
-        .filter(|(name, _)| !order.unfinished.contains(*name));
-    let wanted: Vec<_> = match &order.scope {
+        .filter(|(name, _)| !order.partly_restored.contains(*name));
+    let desired: Vec<_> = match &order.scope {
         BackupScope::All => finished.collect(),
         BackupScope::One(name) => {
             let found = finished.find(|(candidate, _)| *candidate == name);
             vec![found.ok_or_else(|| NoPlan::NoSuchCollection(name.clone()))?]
         }
     };
-    if wanted.is_empty() {
+    if desired.is_empty() {
         return Err(NoPlan::Empty);
     }
     let mut collections = Vec::new();
     let mut unassigned = Vec::new();
-    for (index, (name, seen)) in (0_u32..).zip(&wanted) {
+    for (index, (name, seen)) in (0_u32..).zip(&desired) {
         let (description, ready) = readable(described.get(*name), seen);
         let missing = match ready {
             Ok(collection) => {
@@ -216,7 +216,7 @@ pub fn plan_backup(
         let first = |collection: PlannedCollection| {
             Some((collection.name, collection.missing.into_iter().next()?))
         };
-        return Err(NoPlan::NothingWhole(
+        return Err(NoPlan::NothingComplete(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
@@ -226,7 +226,7 @@ pub fn plan_backup(
         .peers
         .values()
         .filter(|peer| peer.liveness == Liveness::Alive);
-    let format = match order.repository && alive.all(|peer| peer.details.repository) {
+    let format = match order.uses_repository && alive.all(|peer| peer.details.supports_repository) {
         true => REPOSITORY_FORMAT,
         false => FORMAT,
     };
@@ -234,12 +234,12 @@ pub fn plan_backup(
         format,
         backup: order.backup,
         origin: order.origin,
-        asked: order.asked.clone(),
+        requester: order.requester.clone(),
         scope: order.scope.clone(),
         source: order.source.clone(),
         planned: order.now,
         collections,
-        deleted: order.deleted.clone(),
+        deleted_collections: order.deleted.clone(),
     })
 }
 
@@ -253,11 +253,11 @@ fn readable<'a>(
 ) {
     let description = match described {
         Some(Observed::Known(description)) => description,
-        Some(Observed::Unknown(why)) => return (None, Err(MissingReason::Unread(why.clone()))),
+        Some(Observed::Unknown(why)) => return (None, Err(MissingReason::Unreadable(why.clone()))),
         None => {
             return (
                 None,
-                Err(MissingReason::Unread(
+                Err(MissingReason::Unreadable(
                     "its configuration was not requested".to_owned(),
                 )),
             );
@@ -269,29 +269,29 @@ fn readable<'a>(
         }
         Observed::Known(collection) => {
             let listed = collection.shards.keys().copied().collect();
-            match shards(description) == Some(listed) {
+            match check_shards(description) == Some(listed) {
                 true => Ok(collection),
-                false => Err(MissingReason::Shards),
+                false => Err(MissingReason::UnexpectedShards),
             }
         }
-        Observed::Unknown(why) => Err(MissingReason::Unread(why.clone())),
+        Observed::Unknown(why) => Err(MissingReason::Unreadable(why.clone())),
     };
     // Omit a collection description with inconsistent shard keys, because it would make the whole backup record
     // invalid.
-    let consistent = shards(description).is_some();
+    let consistent = check_shards(description).is_some();
     (consistent.then(|| description.clone()), collection)
 }
 
 /// Assigns a source to each shard, or `None` if the shard has no eligible replica.
 fn assign_sources(
-    order: &BackupOrder,
+    order: &BackupPlanInput,
     view: &ClusterView,
     mut unassigned: Vec<(ShardRef, &Shard)>,
-) -> BTreeMap<ShardRef, Option<Holder>> {
+) -> BTreeMap<ShardRef, Option<SourceNode>> {
     let moved = shard_to_rebalance(order, view, &unassigned);
     let previous = |of: &ShardRef| match &moved {
         Some((shard, to)) if shard == of => Some(*to),
-        _ => order.previous.get(of).map(|(peer, _)| *peer),
+        _ => order.previous_sources.get(of).map(|(peer, _)| *peer),
     };
     // Assign shards that keep their previous source first, so that the others are balanced around them.
     unassigned.sort_by_cached_key(|(of, shard)| {
@@ -303,13 +303,14 @@ fn assign_sources(
     for (of, shard) in unassigned {
         let best = sources(view, shard).min_by_key(|(peer, node, task)| {
             (
-                order.failed_before.contains(&(of.clone(), *peer)),
+                order.failed_replicas.contains(&(of.clone(), *peer)),
                 shard
                     .replicas
                     .get(peer)
                     .and_then(|replica| replica.missing_data),
-                order.shut.get(peer).copied().unwrap_or_default(),
-                is_leaving(view, *peer, node) || transfers_from(view, &of, *peer).any(|t| !t.sync),
+                order.closed_for.get(peer).copied().unwrap_or_default(),
+                is_leaving(view, *peer, node)
+                    || transfers_from(view, &of, *peer).any(|t| !t.keeps_source),
                 previous(&of) != Some(*peer),
                 transfers_from(view, &of, *peer).next().is_some(),
                 load.get(*task).copied().unwrap_or_default(),
@@ -317,7 +318,7 @@ fn assign_sources(
                 *peer,
             )
         });
-        let holder = best.map(|(peer, _, task)| Holder {
+        let holder = best.map(|(peer, _, task)| SourceNode {
             peer,
             task: task.clone(),
         });
@@ -338,16 +339,16 @@ fn assign_sources(
 /// the new one, and the busier of the two must be relieved of at least half of the shard's size. The change with the
 /// greatest relief is picked. Each change narrows the gap, so the changes converge.
 fn shard_to_rebalance(
-    order: &BackupOrder,
+    order: &BackupPlanInput,
     view: &ClusterView,
     unassigned: &[(ShardRef, &Shard)],
 ) -> Option<(ShardRef, PeerId)> {
-    if order.origin != BackupOrigin::Clock {
+    if order.origin != BackupOrigin::Scheduled {
         return None;
     }
     let staying = || {
         unassigned.iter().filter_map(|(of, shard)| {
-            let (from, stored) = *order.previous.get(of)?;
+            let (from, stored) = *order.previous_sources.get(of)?;
             let stays = sources(view, shard).any(|(peer, ..)| peer == from);
             stays.then_some((of, *shard, from, stored))
         })
@@ -368,7 +369,7 @@ fn shard_to_rebalance(
                 .is_some_and(|replica| replica.missing_data.is_some());
             !incomplete
                 && !is_leaving(view, *peer, node)
-                && !order.failed_before.contains(&(of.clone(), *peer))
+                && !order.failed_replicas.contains(&(of.clone(), *peer))
         });
         let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| load(*peer))?;
         let (gap, size) = (load(from).checked_sub(load(to))?, size(order, of, shard));
@@ -395,13 +396,13 @@ pub(super) fn sources<'a>(
 
 /// The peer's task, if the peer is reachable and not stopping.
 fn task(peer: &Peer) -> Option<&TaskId> {
-    let stays = peer.liveness == Liveness::Alive && !peer.details.ending;
+    let stays = peer.liveness == Liveness::Alive && !peer.details.is_stopping;
     peer.task.as_ref().filter(|_| stays)
 }
 
 /// Whether a planned source definitely cannot upload its shard: the replica is missing or not Active, or its peer is
 /// dead, is stopping, or belongs to another task. A briefly unreachable peer may still complete the upload.
-pub(super) fn is_lost(view: &ClusterView, shard: &ShardRef, holder: &Holder) -> bool {
+pub(super) fn is_source_lost(view: &ClusterView, shard: &ShardRef, holder: &SourceNode) -> bool {
     let replica = view
         .shard(shard)
         .and_then(|shard| shard.replicas.get(&holder.peer));
@@ -411,13 +412,13 @@ pub(super) fn is_lost(view: &ClusterView, shard: &ShardRef, holder: &Holder) -> 
     let other = node.task.as_ref().is_some_and(|task| *task != holder.task);
     !replica.is_some_and(|replica| replica.is_active())
         || node.liveness.is_dead()
-        || node.details.ending
+        || node.details.is_stopping
         || other
 }
 
 fn is_leaving(view: &ClusterView, peer: PeerId, node: &Peer) -> bool {
-    let ordered = view.service.orders.leaving.as_ref();
-    node.leaving || ordered.is_some_and(|leaving| leaving.peer == peer)
+    let ordered = view.service.orders.drain.as_ref();
+    node.draining || ordered.is_some_and(|leaving| leaving.peer == peer)
 }
 
 /// The running transfers whose source is this replica.
@@ -434,8 +435,8 @@ fn transfers_from<'a>(
 }
 
 /// The size of a shard: that of its largest replica or of its previous snapshot, whichever is larger.
-fn size(order: &BackupOrder, of: &ShardRef, shard: &Shard) -> u64 {
+fn size(order: &BackupPlanInput, of: &ShardRef, shard: &Shard) -> u64 {
     let measured = shard.replicas.values().filter_map(|replica| replica.bytes);
-    let previous = order.previous.get(of).map(|(_, bytes)| *bytes);
+    let previous = order.previous_sources.get(of).map(|(_, bytes)| *bytes);
     measured.chain(previous).max().unwrap_or(0)
 }

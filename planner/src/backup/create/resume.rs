@@ -8,8 +8,8 @@ use core::time::Duration;
 
 use derive_more::Display;
 
-use crate::backup::create::manifest::part;
-use crate::backup::create::plan::{is_lost, sources};
+use crate::backup::create::manifest::upload_result;
+use crate::backup::create::plan::{is_source_lost, sources};
 use crate::ids::GenerationId;
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
@@ -37,7 +37,7 @@ pub struct UnfinishedBackup<'a> {
     /// The current peers and replicas.
     pub view: &'a ClusterView,
     /// The age at which the backup is aborted, normally [`FINISH_WITHIN`].
-    pub limit: Duration,
+    pub max_age: Duration,
 }
 
 /// What to do with an unfinished backup.
@@ -46,12 +46,12 @@ pub enum ResumeDecision {
     /// Wait for the remaining shard uploads, which need no further instructions, and write the manifest.
     Finish,
     /// Abort the backup by writing a tombstone.
-    GiveUp(GiveUpReason),
+    Abandon(AbandonReason),
 }
 
 /// Why a backup is aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GiveUpReason {
+pub enum AbandonReason {
     /// The backup was planned in another generation.
     OtherGeneration,
     /// The backup exceeded its time limit.
@@ -59,8 +59,7 @@ pub enum GiveUpReason {
         /// The age of the backup's plan.
         age: Duration,
     },
-    /// A newer backup has been planned.
-    Overtaken {
+    NewerBackupPlanned {
         /// The ID of the newer backup.
         by: BackupId,
     },
@@ -86,15 +85,15 @@ pub enum CollectionLoss {
 }
 
 /// Decides whether an unfinished backup can still be completed, or must be aborted.
-pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
+pub fn finish_or_abandon(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     if backup.plan.source.generation != *backup.generation {
-        return ResumeDecision::GiveUp(GiveUpReason::OtherGeneration);
+        return ResumeDecision::Abandon(AbandonReason::OtherGeneration);
     }
     if backup.newest > backup.plan.backup {
-        return ResumeDecision::GiveUp(GiveUpReason::Overtaken { by: backup.newest });
+        return ResumeDecision::Abandon(AbandonReason::NewerBackupPlanned { by: backup.newest });
     }
-    if backup.age > backup.limit {
-        return ResumeDecision::GiveUp(GiveUpReason::TooOld { age: backup.age });
+    if backup.age > backup.max_age {
+        return ResumeDecision::Abandon(AbandonReason::TooOld { age: backup.age });
     }
     let mut lost = Vec::new();
     for planned in &backup.plan.collections {
@@ -103,7 +102,7 @@ pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
             Some(loss) => lost.push((planned.name.clone(), loss)),
         }
     }
-    ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
+    ResumeDecision::Abandon(AbandonReason::NothingLeft(lost))
 }
 
 /// Whether the backup has lost a collection together with a source replica or its task, and a new plan could complete
@@ -116,7 +115,7 @@ pub fn is_worth_repeating(backup: UnfinishedBackup<'_>) -> bool {
             // A stopping task may still report the failure of its upload.
             Some(CollectionLoss::Failed(of)) => {
                 let holder = planned.shards.get(&of.shard);
-                holder.is_some_and(|holder| is_lost(view, &of, holder))
+                holder.is_some_and(|holder| is_source_lost(view, &of, holder))
             }
             Some(CollectionLoss::Planned | CollectionLoss::Deleted) | None => false,
         };
@@ -146,23 +145,23 @@ fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<Co
             shard: *shard,
         };
         let replica = || backup.view.shard(&of)?.replicas.get(&holder.peer);
-        let uploaded = part(backup.parts, planned.index, *shard, holder);
+        let uploaded = upload_result(backup.parts, planned.index, *shard, holder);
         let good = match uploaded.map(|part| &part.outcome) {
             Some(PartOutcome::Failed(_)) => return Some(CollectionLoss::Failed(of)),
             // After the upload the task may stop, but the replica must still be Active.
-            Some(PartOutcome::Taken(_)) => replica().is_some_and(|replica| replica.is_active()),
-            None => !is_lost(backup.view, &of, holder),
+            Some(PartOutcome::Stored(_)) => replica().is_some_and(|replica| replica.is_active()),
+            None => !is_source_lost(backup.view, &of, holder),
         };
         (!good).then_some(CollectionLoss::SourceLost(of))
     })
 }
 
-impl fmt::Display for GiveUpReason {
+impl fmt::Display for AbandonReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherGeneration => f.write_str("the backup was planned in another generation"),
             Self::TooOld { age } => write!(f, "timed out after {} s", age.as_secs()),
-            Self::Overtaken { by } => write!(f, "superseded by backup {by}"),
+            Self::NewerBackupPlanned { by } => write!(f, "superseded by backup {by}"),
             Self::NothingLeft(lost) => {
                 f.write_str("no collection can be completed any more")?;
                 lost.iter()

@@ -3,17 +3,17 @@
 
 use core::time::Duration;
 
-use crate::backup::catalog::{BackupState, KnownBackup};
+use crate::backup::catalog::{BackupState, CatalogedBackup};
 use crate::backup::create::resume::FINISH_WITHIN;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
-/// The number of backup intervals after which no late writes are expected. [`settles_after`] caps the time at one hour.
+/// The number of backup intervals after which no late writes are expected. [`late_write_window`] caps the time at one hour.
 const SLOTS: u32 = 4;
 
 /// The time after which no late writes to a backup are expected. A file unmodified for this long is abandoned: a hung
 /// writer times out much earlier, and every task has learned by then that the backup has ended.
-pub fn settles_after(interval: Interval) -> Duration {
+pub fn late_write_window(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
     scheduled_times.min(FINISH_WITHIN)
 }
@@ -21,16 +21,18 @@ pub fn settles_after(interval: Interval) -> Duration {
 /// Whether the leftovers in this backup's directory may be removed. `since` is how long its state has been unchanged.
 /// `newest` is the newest backup in the store; older backups are no longer being written.
 pub fn may_remove_leftovers(
-    backup: &KnownBackup,
+    backup: &CatalogedBackup,
     since: Duration,
     newest: Option<BackupId>,
     interval: Interval,
 ) -> bool {
     let ours = match &backup.state {
-        BackupState::Made(_) | BackupState::Bare | BackupState::Unfinished { .. } => true,
+        BackupState::Finished(_) | BackupState::EmptyDirectory | BackupState::Unfinished { .. } => {
+            true
+        }
         // Never clean up a directory that is not known to belong to this cluster.
-        BackupState::Foreign(_) | BackupState::Unread(_) => false,
+        BackupState::Foreign(_) | BackupState::Unreadable(_) => false,
     };
     let superseded = newest.is_some_and(|newest| backup.id < newest);
-    ours && superseded && !backup.restoring && since >= settles_after(interval)
+    ours && superseded && !backup.restoring && since >= late_write_window(interval)
 }

@@ -11,10 +11,10 @@ use crate::time::Utc;
 
 /// A retention tier: the length of the period for which one backup is kept.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Tier {
+pub enum RetentionTier {
     /// One backup per backup interval.
     #[display("interval")]
-    Slot,
+    Interval,
     /// The newest backup of each hour.
     #[display("hour")]
     Hour,
@@ -34,32 +34,32 @@ pub enum KeepReason {
     /// A restore is reading the backup.
     Restoring,
     /// The backup's directory is empty, so there is nothing to delete.
-    Bare,
+    EmptyDirectory,
     /// The directory is not a valid backup of this cluster. Holds the reason.
     Foreign(String),
     /// The backup's directory could not be read. Holds the error message.
-    Unread(String),
+    Unreadable(String),
     /// Manual backups are deleted only by an operator.
-    ByHand,
+    Manual,
     /// The backup has no manifest yet but may still get one.
     Unfinished {
         /// The time left until the backup is deleted.
         left: Duration,
     },
     /// The newest complete backup of this collection in the tier's period that starts at the given time.
-    Tier(CollectionName, Tier, Utc),
+    RetentionTier(CollectionName, RetentionTier, Utc),
     /// The collection failed verification in this backup. The backup is retained as long as one that passed.
-    Suspect(CollectionName, Tier, Utc),
+    Suspect(CollectionName, RetentionTier, Utc),
     /// Backups are failing, and this is one of the newest good backups of the collection.
-    Failing(CollectionName),
+    BackupsAreFailing(CollectionName),
     /// No newer backup has a complete, restorable copy of this collection.
-    LastWhole(CollectionName),
+    LastComplete(CollectionName),
     /// The newest backup in which this collection passed verification at this level.
-    ProvenCollection(CollectionName, VerificationLevel),
+    NewestVerifiedOfCollection(CollectionName, VerificationLevel),
     /// The newest backup in which all collections passed verification at this level.
-    Proven(VerificationLevel),
+    NewestVerified(VerificationLevel),
     /// The newest backup that covers all collections. It holds the only current list of deleted collections.
-    Ends,
+    NewestFullBackup,
 }
 
 /// Why a backup is deleted.
@@ -74,12 +74,11 @@ pub enum DeleteReason {
         /// How long the backup has been unfinished.
         age: Duration,
     },
-    /// No collection in the backup is complete.
     #[display("no complete collection")]
-    Hollow,
+    NoCompleteCollection,
     /// The retention policy no longer needs the backup for any collection.
     #[display("expired, superseded by newer backups")]
-    Outlived,
+    Expired,
 }
 
 impl DeleteReason {
@@ -88,8 +87,8 @@ impl DeleteReason {
         match self {
             Self::Tombstoned => 0,
             Self::Unfinished { .. } => 1,
-            Self::Hollow => 2,
-            Self::Outlived => 3,
+            Self::NoCompleteCollection => 2,
+            Self::Expired => 3,
         }
     }
 }
@@ -99,14 +98,14 @@ impl fmt::Display for KeepReason {
         match self {
             Self::Pinned => f.write_str("pinned"),
             Self::Restoring => f.write_str("in use by a restore"),
-            Self::Bare => f.write_str("empty directory"),
+            Self::EmptyDirectory => f.write_str("empty directory"),
             Self::Foreign(why) => write!(f, "not a valid backup of this cluster: {why}"),
-            Self::Unread(why) => write!(f, "cannot be read: {why}"),
-            Self::ByHand => f.write_str("manual backup"),
+            Self::Unreadable(why) => write!(f, "cannot be read: {why}"),
+            Self::Manual => f.write_str("manual backup"),
             Self::Unfinished { left } => {
                 write!(f, "unfinished, expires in {} s", left.as_secs())
             }
-            Self::Tier(name, tier, begin) => {
+            Self::RetentionTier(name, tier, begin) => {
                 write!(f, "{name}: newest in the {tier} starting {begin}")
             }
             Self::Suspect(name, tier, begin) => {
@@ -115,13 +114,15 @@ impl fmt::Display for KeepReason {
                     "{name}: failed verification, but newest in the {tier} starting {begin}"
                 )
             }
-            Self::Failing(name) => write!(f, "{name}: kept while backups are failing"),
-            Self::LastWhole(name) => write!(f, "{name}: newest complete backup"),
-            Self::ProvenCollection(name, level) => {
+            Self::BackupsAreFailing(name) => write!(f, "{name}: kept while backups are failing"),
+            Self::LastComplete(name) => write!(f, "{name}: newest complete backup"),
+            Self::NewestVerifiedOfCollection(name, level) => {
                 write!(f, "{name}: newest verified backup ({level})")
             }
-            Self::Proven(level) => write!(f, "newest fully verified backup ({level})"),
-            Self::Ends => f.write_str("newest backup, which records the deleted collections"),
+            Self::NewestVerified(level) => write!(f, "newest fully verified backup ({level})"),
+            Self::NewestFullBackup => {
+                f.write_str("newest backup, which records the deleted collections")
+            }
         }
     }
 }

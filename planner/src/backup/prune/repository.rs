@@ -6,7 +6,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::catalog::{BackupState, KnownBackup};
+use crate::backup::catalog::{BackupState, CatalogedBackup};
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
@@ -40,20 +40,22 @@ pub enum RepositoryStep {
 /// Decides the next step from all backups in the store and the restic snapshots in the repository. `missing_for` holds,
 /// for each restic snapshot, how long its backup's directory has been missing.
 pub fn next_repository_step(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     snapshots: &BTreeSet<BackupId>,
     missing_for: &BTreeMap<BackupId, Duration>,
 ) -> RepositoryStep {
     for backup in backups {
         match &backup.state {
-            BackupState::Unread(why) => {
+            BackupState::Unreadable(why) => {
                 return RepositoryStep::Wait(format!("backup {}: {why}", backup.id));
             }
             BackupState::Unfinished { .. } if !backup.tombstoned => {
                 return RepositoryStep::Wait(format!("backup {} is in progress", backup.id));
             }
-            BackupState::Made(contents)
-                if contents.repository && !backup.tombstoned && !snapshots.contains(&backup.id) =>
+            BackupState::Finished(contents)
+                if contents.is_in_repository
+                    && !backup.tombstoned
+                    && !snapshots.contains(&backup.id) =>
             {
                 return RepositoryStep::Keep(backup.id);
             }

@@ -13,9 +13,9 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{
-    BackedUpCollection, BackupContents, BackupState, KnownBackup, newest_of_all,
+    BackedUpCollection, BackupContents, BackupState, CatalogedBackup, newest_full_backup,
 };
-use crate::backup::prune::reasons::{DeleteReason, KeepReason, Tier};
+use crate::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use crate::backup::schedule::Interval;
 use crate::names::CollectionName;
 use crate::records::backup::VerificationLevel;
@@ -28,7 +28,7 @@ pub struct RetentionSettings {
     /// The interval between scheduled backups.
     pub interval: Interval,
     /// The period for which every backup is kept, counting only the intervals that have a backup.
-    pub all_for: Duration,
+    pub keep_all_for: Duration,
     /// The number of hourly backups to keep.
     pub hourly: u64,
     /// The number of daily backups to keep.
@@ -36,10 +36,10 @@ pub struct RetentionSettings {
     /// The number of monthly backups to keep.
     pub monthly: u64,
     /// While backups are failing, this many of each collection's newest good backups are kept regardless of the tiers.
-    pub floor: usize,
+    pub min_kept_while_failing: usize,
     /// The maximum number of backups deleted in one pass. This limits the load on the store, and gives an operator time
     /// to notice a wrong setting before all backups are gone.
-    pub per_round: usize,
+    pub max_deletions_per_pass: usize,
     /// A backup that still has no manifest after this time is deleted.
     pub unfinished_after: Duration,
 }
@@ -50,12 +50,12 @@ impl Default for RetentionSettings {
     fn default() -> Self {
         Self {
             interval: Interval::default(),
-            all_for: Duration::from_secs(4 * 60 * 60),
+            keep_all_for: Duration::from_secs(4 * 60 * 60),
             hourly: 24,
             daily: 30,
             monthly: 12,
-            floor: 8,
-            per_round: 4,
+            min_kept_while_failing: 8,
+            max_deletions_per_pass: 4,
             unfinished_after: Duration::from_secs(6 * 60 * 60),
         }
     }
@@ -88,7 +88,7 @@ impl RetentionDecision {
 /// `backups` must be a complete listing. Do not call this function with a partial one.
 pub fn decide_retention(
     settings: &RetentionSettings,
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     failing: bool,
 ) -> BTreeMap<BackupId, RetentionDecision> {
     let mut kept: BTreeMap<BackupId, BTreeSet<KeepReason>> = BTreeMap::new();
@@ -108,9 +108,9 @@ pub fn decide_retention(
     history.sort_unstable_by_key(|(id, _)| core::cmp::Reverse(*id));
 
     if let Some((newest, _)) =
-        newest_of_all(backups).filter(|(_, latest)| !latest.deleted.is_empty())
+        newest_full_backup(backups).filter(|(_, latest)| !latest.deleted_collections.is_empty())
     {
-        keep(newest, KeepReason::Ends);
+        keep(newest, KeepReason::NewestFullBackup);
     }
     let ended = ended(backups);
     let names: BTreeSet<_> = history
@@ -123,15 +123,15 @@ pub fn decide_retention(
     }
     for level in VerificationLevel::ALL {
         let verified =
-            |(_, contents): &&(BackupId, &BackupContents)| contents.verified() >= Some(level);
+            |(_, contents): &&(BackupId, &BackupContents)| contents.verified_level() >= Some(level);
         if let Some((backup, _)) = history.iter().find(verified) {
-            keep(*backup, KeepReason::Proven(level));
+            keep(*backup, KeepReason::NewestVerified(level));
         }
     }
     within_budget(settings, backups, kept)
 }
 
-/// Postpones the deletion of restorable backups until every missing or corrupt restic pack in `doubted` is also in
+/// Postpones the deletion of restorable backups until every missing or corrupt restic pack in `suspect` is also in
 /// `checked`. A backup that needs such a pack counts as good until it is verified again, and would displace intact
 /// backups. Returns the number of postponed deletions.
 ///
@@ -140,17 +140,17 @@ pub fn decide_retention(
 pub fn postpone_for_suspects(
     settings: &RetentionSettings,
     decisions: &mut BTreeMap<BackupId, RetentionDecision>,
-    doubted: &BTreeSet<String>,
+    suspect: &BTreeSet<String>,
     checked: &BTreeSet<String>,
 ) -> u64 {
-    if doubted.is_subset(checked) {
+    if suspect.is_subset(checked) {
         return 0;
     }
     let limit = (2 * DAY).div_ceil(settings.interval.length().as_secs().max(1));
     let mut postponed = 0;
     for decision in decisions.values_mut().rev() {
         if let RetentionDecision::Delete { why, now } = decision
-            && *why == DeleteReason::Outlived
+            && *why == DeleteReason::Expired
             && postponed < limit
         {
             *now = false;
@@ -161,7 +161,7 @@ pub fn postpone_for_suspects(
 }
 
 /// The reasons to keep a backup that do not depend on other backups.
-fn own_keep_reasons(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReason> {
+fn own_keep_reasons(settings: &RetentionSettings, backup: &CatalogedBackup) -> Vec<KeepReason> {
     let mut reasons = Vec::new();
     if backup.pinned {
         reasons.push(KeepReason::Pinned);
@@ -170,9 +170,9 @@ fn own_keep_reasons(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<K
         reasons.push(KeepReason::Restoring);
     }
     match &backup.state {
-        BackupState::Bare => reasons.push(KeepReason::Bare),
+        BackupState::EmptyDirectory => reasons.push(KeepReason::EmptyDirectory),
         BackupState::Foreign(why) => reasons.push(KeepReason::Foreign(why.clone())),
-        BackupState::Unread(why) => reasons.push(KeepReason::Unread(why.clone())),
+        BackupState::Unreadable(why) => reasons.push(KeepReason::Unreadable(why.clone())),
         // A tombstone means that the rest of the backup must be deleted.
         _ if backup.tombstoned => {}
         BackupState::Unfinished { age } => {
@@ -181,16 +181,20 @@ fn own_keep_reasons(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<K
                 reasons.push(KeepReason::Unfinished { left });
             }
         }
-        BackupState::Made(contents) if !contents.is_automatic() => reasons.push(KeepReason::ByHand),
-        BackupState::Made(_) => {}
+        BackupState::Finished(contents) if !contents.is_automatic() => {
+            reasons.push(KeepReason::Manual)
+        }
+        BackupState::Finished(_) => {}
     }
     reasons
 }
 
 /// The collections recorded as deleted, each with the first backup taken after its deletion.
-fn ended(backups: &[KnownBackup]) -> BTreeMap<CollectionName, BackupId> {
-    let newest = newest_of_all(backups).map(|(_, contents)| contents);
-    let deleted = newest.into_iter().flat_map(|backup| &backup.deleted);
+fn ended(backups: &[CatalogedBackup]) -> BTreeMap<CollectionName, BackupId> {
+    let newest = newest_full_backup(backups).map(|(_, contents)| contents);
+    let deleted = newest
+        .into_iter()
+        .flat_map(|backup| &backup.deleted_collections);
     deleted
         .map(|(name, backup)| (name.clone(), *backup))
         .collect()
@@ -214,15 +218,16 @@ fn keep_for_collection(
                 .filter(|collection| collection.complete);
             // Backups taken after a collection was deleted still count toward its retention periods. Otherwise its
             // last backups would be kept forever.
-            let passes = ended.is_some_and(|ended| *backup >= ended) && contents.has_complete();
+            let passes =
+                ended.is_some_and(|ended| *backup >= ended) && contents.has_complete_collection();
             (collection.is_some() || passes).then_some((*backup, collection.copied()))
         })
         .collect();
     let good = |collection: Option<BackedUpCollection>| {
-        collection.is_some_and(|collection| collection.is_good())
+        collection.is_some_and(|collection| collection.is_restorable())
     };
 
-    for tier in Tier::ALL {
+    for tier in RetentionTier::ALL {
         let count = tier.count(settings);
         // Skip backups that failed verification, so that they do not displace good ones from a retention tier.
         let trusted = statuses.iter().filter(|(_, s)| s.is_none() || good(*s));
@@ -232,35 +237,42 @@ fn keep_for_collection(
             count,
             trusted.copied(),
             |backup, begin, _| {
-                keep(backup, KeepReason::Tier(name.clone(), tier, begin));
+                keep(backup, KeepReason::RetentionTier(name.clone(), tier, begin));
             },
         );
         // Retain failed backups for as long as good ones, so that a spurious verification failure destroys nothing.
         let all = statuses.iter().copied();
         newest_of_each(settings, tier, count, all, |backup, begin, status| {
-            if status.failed {
+            if status.failed_verification {
                 keep(backup, KeepReason::Suspect(name.clone(), tier, begin));
             }
         });
     }
 
     let mut newest = statuses.iter().filter(|(_, s)| good(*s));
-    let floor = if failing { settings.floor } else { 0 };
+    let floor = if failing {
+        settings.min_kept_while_failing
+    } else {
+        0
+    };
     for (backup, _) in newest.clone().take(floor) {
-        keep(*backup, KeepReason::Failing(name.clone()));
+        keep(*backup, KeepReason::BackupsAreFailing(name.clone()));
     }
     if ended.is_some() {
         return;
     }
     if let Some((backup, _)) = newest.next() {
-        keep(*backup, KeepReason::LastWhole(name.clone()));
+        keep(*backup, KeepReason::LastComplete(name.clone()));
     }
     for level in VerificationLevel::ALL {
         let verified = |s: Option<BackedUpCollection>| {
-            s.is_some_and(|s| s.is_good() && s.verified >= Some(level))
+            s.is_some_and(|s| s.is_restorable() && s.verified >= Some(level))
         };
         if let Some((backup, _)) = statuses.iter().find(|(_, s)| verified(*s)) {
-            keep(*backup, KeepReason::ProvenCollection(name.clone(), level));
+            keep(
+                *backup,
+                KeepReason::NewestVerifiedOfCollection(name.clone(), level),
+            );
         }
     }
 }
@@ -269,7 +281,7 @@ fn keep_for_collection(
 /// does not contain the collection counts toward `count`, but is not passed to `found`.
 fn newest_of_each(
     settings: &RetentionSettings,
-    tier: Tier,
+    tier: RetentionTier,
     count: u64,
     newest_first: impl Iterator<Item = (BackupId, Option<BackedUpCollection>)>,
     mut found: impl FnMut(BackupId, Utc, BackedUpCollection),
@@ -295,14 +307,16 @@ fn newest_of_each(
 
 fn within_budget(
     settings: &RetentionSettings,
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     kept: BTreeMap<BackupId, BTreeSet<KeepReason>>,
 ) -> BTreeMap<BackupId, RetentionDecision> {
-    let why = |backup: &KnownBackup| match &backup.state {
+    let why = |backup: &CatalogedBackup| match &backup.state {
         _ if backup.tombstoned => DeleteReason::Tombstoned,
         BackupState::Unfinished { age } => DeleteReason::Unfinished { age: *age },
-        BackupState::Made(contents) if !contents.has_complete() => DeleteReason::Hollow,
-        _ => DeleteReason::Outlived,
+        BackupState::Finished(contents) if !contents.has_complete_collection() => {
+            DeleteReason::NoCompleteCollection
+        }
+        _ => DeleteReason::Expired,
     };
     let expired = backups
         .iter()
@@ -318,23 +332,23 @@ fn within_budget(
     let mut begun = 0;
     for (why, id) in order {
         // A backup with a tombstone is already partly deleted, and does not count toward the limit per pass.
-        let now = why == DeleteReason::Tombstoned || begun < settings.per_round;
+        let now = why == DeleteReason::Tombstoned || begun < settings.max_deletions_per_pass;
         begun += usize::from(why != DeleteReason::Tombstoned);
         decisions.insert(id, RetentionDecision::Delete { why, now });
     }
     decisions
 }
 
-impl Tier {
+impl RetentionTier {
     /// All tiers, from the shortest period to the longest.
-    pub const ALL: [Self; 4] = [Self::Slot, Self::Hour, Self::Day, Self::Month];
+    pub const ALL: [Self; 4] = [Self::Interval, Self::Hour, Self::Day, Self::Month];
 
     /// The number of this tier's periods (intervals, hours, days or months) for which a backup is kept.
     pub fn count(self, settings: &RetentionSettings) -> u64 {
         match self {
-            Self::Slot => {
+            Self::Interval => {
                 let scheduled_time = settings.interval.length().as_secs().max(1);
-                settings.all_for.as_secs().div_ceil(scheduled_time)
+                settings.keep_all_for.as_secs().div_ceil(scheduled_time)
             }
             Self::Hour => settings.hourly,
             Self::Day => settings.daily,
@@ -346,7 +360,7 @@ impl Tier {
     pub fn begin(self, interval: Interval, at: Utc) -> Utc {
         let of = |seconds| at.minus(Duration::from_secs(at.unix() % seconds));
         match self {
-            Self::Slot => interval.scheduled_time(at),
+            Self::Interval => interval.scheduled_time(at),
             Self::Hour => of(3600),
             Self::Day => of(DAY),
             Self::Month => {

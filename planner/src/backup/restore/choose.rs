@@ -7,18 +7,17 @@
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::catalog::{BackupContents, BackupState, KnownBackup, newest_of_all};
+use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup, newest_full_backup};
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
 
-/// The collections to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WantedCollections {
+pub enum DesiredCollections {
     /// All collections in the backup.
     All,
     /// Only the named collections.
-    These(BTreeSet<CollectionName>),
+    Named(BTreeSet<CollectionName>),
 }
 
 /// The result of choosing a backup.
@@ -40,23 +39,23 @@ pub enum SkipReason {
     /// The backup is invalid or belongs to another cluster.
     Foreign(String),
     /// The backup's records are unreadable.
-    Unread(String),
+    Unreadable(String),
     /// The backup has no manifest.
     Unfinished,
     /// The backup covers a single collection, but all are wanted.
-    OfOne,
+    SingleCollectionOnly,
     /// These collections are missing from the backup.
-    Lacks(BTreeSet<CollectionName>),
+    MissingCollection(BTreeSet<CollectionName>),
     /// These collections are incomplete in the backup.
-    NotWhole(BTreeSet<CollectionName>),
+    NotComplete(BTreeSet<CollectionName>),
     /// These collections are corrupt in the backup.
     Failed(BTreeSet<CollectionName>),
     /// A restore from the backup has failed twice.
-    GivenUp,
+    Abandoned,
     /// Earlier backups have these collections, and no deletion was recorded.
-    Fewer(BTreeSet<CollectionName>),
+    CollectionsVanished(BTreeSet<CollectionName>),
     /// A newer Qdrant version created the backup, and the running version has not test-restored these collections.
-    Newer(String, BTreeSet<CollectionName>),
+    NewerQdrant(String, BTreeSet<CollectionName>),
 }
 
 impl SkipReason {
@@ -65,36 +64,38 @@ impl SkipReason {
     /// or falling back would roll back every collection for the sake of one.
     pub fn is_settled(&self) -> bool {
         match self {
-            Self::Tombstoned | Self::Unfinished | Self::OfOne | Self::Failed(_) | Self::GivenUp => {
-                true
-            }
+            Self::Tombstoned
+            | Self::Unfinished
+            | Self::SingleCollectionOnly
+            | Self::Failed(_)
+            | Self::Abandoned => true,
             Self::Foreign(_)
-            | Self::Unread(_)
-            | Self::Lacks(_)
-            | Self::NotWhole(_)
-            | Self::Fewer(_)
-            | Self::Newer(..) => false,
+            | Self::Unreadable(_)
+            | Self::MissingCollection(_)
+            | Self::NotComplete(_)
+            | Self::CollectionsVanished(_)
+            | Self::NewerQdrant(..) => false,
         }
     }
 }
 
 /// Chooses the newest backup from which all wanted collections can be restored.
 pub fn choose_backup_to_restore(
-    backups: &[KnownBackup],
-    wanted: &WantedCollections,
+    backups: &[CatalogedBackup],
+    desired: &DesiredCollections,
     given_up: &BTreeSet<BackupId>,
 ) -> ChosenBackup {
     let mut newest_first: Vec<_> = backups.iter().collect();
     newest_first.sort_unstable_by_key(|backup| core::cmp::Reverse(backup.id));
     let mut choice = ChosenBackup::default();
     for backup in newest_first {
-        match usable(backups, backup, wanted, given_up) {
+        match usable(backups, backup, desired, given_up) {
             Ok(()) => {
                 choice.backup = Some(backup.id);
                 break;
             }
             Err(why) => {
-                choice.verify_first |= matches!(why, SkipReason::Failed(_) | SkipReason::GivenUp);
+                choice.verify_first |= matches!(why, SkipReason::Failed(_) | SkipReason::Abandoned);
                 choice.skipped.push((backup.id, why));
             }
         }
@@ -106,36 +107,39 @@ pub fn choose_backup_to_restore(
 /// it, the newest backup in which that collection is intact. A collection that is intact in no backup does not block
 /// the others. If the choice is uncertain, the newest backup is skipped and an operator must decide.
 pub fn choose_after_total_loss(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     record: &RestoreProgress,
 ) -> (ChosenBackup, BTreeMap<CollectionName, BackupId>) {
     let mut backups = backups.to_vec();
     for backup in &mut backups {
-        if let BackupState::Made(contents) = &mut backup.state {
+        if let BackupState::Finished(contents) = &mut backup.state {
             for (name, listed) in &mut contents.collections {
-                listed.failed |= record.bad.contains(&(backup.id, name.clone()));
+                listed.failed_verification |= record
+                    .corrupt_collections
+                    .contains(&(backup.id, name.clone()));
             }
         }
     }
     let contents = |id| backups.iter().find(|it| it.id == id)?.contents();
-    let mut choice = choose_backup_to_restore(&backups, &WantedCollections::All, &record.given_up);
+    let mut choice =
+        choose_backup_to_restore(&backups, &DesiredCollections::All, &record.abandoned);
     // Skip the upfront verification for a backup in the restic repository: one corrupt collection would disqualify the
     // whole backup, and each chunk is checked when it is read anyway.
     choice.verify_first &= !choice
         .backup
         .and_then(contents)
-        .is_some_and(|it| it.repository);
+        .is_some_and(|it| it.is_in_repository);
     for (id, why) in &mut choice.skipped {
         // Do not roll back the other collections because of the corrupt ones.
         if let SkipReason::Failed(bad) = why
             && contents(*id).is_some_and(|it| it.collections.len() > bad.len())
         {
-            *why = SkipReason::NotWhole(bad.clone());
+            *why = SkipReason::NotComplete(bad.clone());
         }
     }
     let unsettled = choice.skipped.iter().find(|(_, why)| !why.is_settled());
-    if let Some(&(newest, SkipReason::NotWhole(_))) = unsettled
-        && let Some(older) = older_sources(&backups, newest, &record.given_up)
+    if let Some(&(newest, SkipReason::NotComplete(_))) = unsettled
+        && let Some(older) = older_sources(&backups, newest, &record.abandoned)
     {
         choice.skipped.retain(|(id, _)| *id > newest);
         (choice.backup, choice.verify_first) = (Some(newest), false);
@@ -146,7 +150,7 @@ pub fn choose_after_total_loss(
 
 /// The older backup to use for each collection that `newest` cannot provide, or `None` if any choice is uncertain.
 fn older_sources(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     newest: BackupId,
     given_up: &BTreeSet<BackupId>,
 ) -> Option<BTreeMap<CollectionName, BackupId>> {
@@ -155,7 +159,12 @@ fn older_sources(
         return None;
     }
     let mut candidates = backups.to_vec();
-    candidates.retain(|it| it.id <= newest && it.contents().is_none_or(|listed| listed.all));
+    candidates.retain(|it| {
+        it.id <= newest
+            && it
+                .contents()
+                .is_none_or(|listed| listed.covers_all_collections)
+    });
     let mut older = BTreeMap::new();
     let restorable: Vec<_> = contents
         .collections
@@ -164,10 +173,11 @@ fn older_sources(
         .collect();
     restorable.first()?;
     for name in restorable {
-        let wanted = WantedCollections::These([name.clone()].into());
-        let own = choose_backup_to_restore(&candidates, &wanted, given_up);
+        let desired = DesiredCollections::Named([name.clone()].into());
+        let own = choose_backup_to_restore(&candidates, &desired, given_up);
         // Stop at a backup without the collection: in older backups, the name may refer to a different collection.
-        let passed = |why: &SkipReason| why.is_settled() || matches!(why, SkipReason::NotWhole(_));
+        let passed =
+            |why: &SkipReason| why.is_settled() || matches!(why, SkipReason::NotComplete(_));
         let from = own
             .backup
             .filter(|_| own.skipped.iter().all(|(_, why)| passed(why)))?;
@@ -178,39 +188,43 @@ fn older_sources(
     Some(older)
 }
 
-fn may_be_good_somewhere(backups: &[KnownBackup], name: &CollectionName) -> bool {
+fn may_be_good_somewhere(backups: &[CatalogedBackup], name: &CollectionName) -> bool {
     backups.iter().any(|backup| match &backup.state {
-        BackupState::Made(contents) => contents
+        BackupState::Finished(contents) => contents
             .collections
             .get(name)
-            .is_some_and(|listed| listed.is_good()),
-        BackupState::Unread(_) | BackupState::Foreign(_) => true,
-        BackupState::Unfinished { .. } | BackupState::Bare => false,
+            .is_some_and(|listed| listed.is_restorable()),
+        BackupState::Unreadable(_) | BackupState::Foreign(_) => true,
+        BackupState::Unfinished { .. } | BackupState::EmptyDirectory => false,
     })
 }
 
 fn usable(
-    backups: &[KnownBackup],
-    backup: &KnownBackup,
-    wanted: &WantedCollections,
+    backups: &[CatalogedBackup],
+    backup: &CatalogedBackup,
+    desired: &DesiredCollections,
     given_up: &BTreeSet<BackupId>,
 ) -> Result<(), SkipReason> {
     if backup.tombstoned {
         return Err(SkipReason::Tombstoned);
     }
     let contents = match &backup.state {
-        BackupState::Made(contents) => contents,
-        BackupState::Unfinished { .. } | BackupState::Bare => return Err(SkipReason::Unfinished),
+        BackupState::Finished(contents) => contents,
+        BackupState::Unfinished { .. } | BackupState::EmptyDirectory => {
+            return Err(SkipReason::Unfinished);
+        }
         BackupState::Foreign(why) => return Err(SkipReason::Foreign(why.clone())),
-        BackupState::Unread(why) => return Err(SkipReason::Unread(why.clone())),
+        BackupState::Unreadable(why) => return Err(SkipReason::Unreadable(why.clone())),
     };
     if given_up.contains(&backup.id) {
-        return Err(SkipReason::GivenUp);
+        return Err(SkipReason::Abandoned);
     }
-    let names = match wanted {
-        WantedCollections::These(names) => names.clone(),
-        WantedCollections::All if !contents.all => return Err(SkipReason::OfOne),
-        WantedCollections::All => contents.collections.keys().cloned().collect(),
+    let names = match desired {
+        DesiredCollections::Named(names) => names.clone(),
+        DesiredCollections::All if !contents.covers_all_collections => {
+            return Err(SkipReason::SingleCollectionOnly);
+        }
+        DesiredCollections::All => contents.collections.keys().cloned().collect(),
     };
     let which = |matches: &dyn Fn(&CollectionName) -> bool| {
         let found: BTreeSet<_> = names.iter().filter(|name| matches(name)).cloned().collect();
@@ -218,18 +232,18 @@ fn usable(
     };
     let entry = |name: &CollectionName| contents.collections.get(name);
     if let Some(names) = which(&|name| entry(name).is_none()) {
-        return Err(SkipReason::Lacks(names));
+        return Err(SkipReason::MissingCollection(names));
     }
     if let Some(names) = which(&|name| entry(name).is_some_and(|entry| !entry.complete)) {
-        return Err(SkipReason::NotWhole(names));
+        return Err(SkipReason::NotComplete(names));
     }
-    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| entry.failed)) {
+    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| entry.failed_verification)) {
         return Err(SkipReason::Failed(names));
     }
-    if *wanted == WantedCollections::All {
+    if *desired == DesiredCollections::All {
         let fewer = restorable_missing(backups, backup.id, contents);
         if !fewer.is_empty() {
-            return Err(SkipReason::Fewer(fewer));
+            return Err(SkipReason::CollectionsVanished(fewer));
         }
     }
     may_open(contents, &names)
@@ -239,29 +253,29 @@ fn usable(
 /// successful test restore first.
 ///
 /// # Errors
-/// [`SkipReason::Newer`].
+/// [`SkipReason::NewerQdrant`].
 pub fn may_open(
     contents: &BackupContents,
     names: &BTreeSet<CollectionName>,
 ) -> Result<(), SkipReason> {
-    let Some(made_by) = &contents.newer else {
+    let Some(made_by) = &contents.newer_qdrant_version else {
         return Ok(());
     };
     let untested = |name: &&CollectionName| {
         let listed = contents.collections.get(*name);
-        !listed.is_some_and(|listed| listed.restored)
+        !listed.is_some_and(|listed| listed.passed_test_restore)
     };
     let untested: BTreeSet<_> = names.iter().filter(untested).cloned().collect();
     match untested.is_empty() {
         true => Ok(()),
-        false => Err(SkipReason::Newer(made_by.clone(), untested)),
+        false => Err(SkipReason::NewerQdrant(made_by.clone(), untested)),
     }
 }
 
 /// The collections that are in earlier backups but missing from the newest full backup, with no recorded deletion. No
 /// newer backup is chosen automatically until an operator restores them or accepts their loss.
-pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
-    let newest = newest_of_all(backups);
+pub fn unexplained_losses(backups: &[CatalogedBackup]) -> BTreeSet<CollectionName> {
+    let newest = newest_full_backup(backups);
     newest.map_or_else(BTreeSet::new, |(id, contents)| {
         unexplained_missing(backups, id, contents)
     })
@@ -270,7 +284,7 @@ pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
 /// The collections from [`unexplained_missing`] that may still be restorable. Only these justify waiting for an
 /// operator.
 fn restorable_missing(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     id: BackupId,
     contents: &BackupContents,
 ) -> BTreeSet<CollectionName> {
@@ -281,17 +295,17 @@ fn restorable_missing(
 
 /// The collections that are in earlier backups but missing from backup `id`, with no recorded deletion.
 fn unexplained_missing(
-    backups: &[KnownBackup],
+    backups: &[CatalogedBackup],
     id: BackupId,
     contents: &BackupContents,
 ) -> BTreeSet<CollectionName> {
     let earlier = backups.iter().filter(|backup| backup.id < id);
     let earlier = earlier
-        .filter_map(KnownBackup::contents)
-        .filter(|listed| listed.all);
+        .filter_map(CatalogedBackup::contents)
+        .filter(|listed| listed.covers_all_collections);
     let had = earlier.flat_map(|listed| listed.collections.keys());
     had.filter(|name| !contents.collections.contains_key(*name))
-        .filter(|name| !contents.deleted.contains_key(*name))
+        .filter(|name| !contents.deleted_collections.contains_key(*name))
         .cloned()
         .collect()
 }
@@ -305,20 +319,20 @@ impl fmt::Display for SkipReason {
         match self {
             Self::Tombstoned => f.write_str("it is being deleted"),
             Self::Foreign(why) => write!(f, "it is not a valid backup of this cluster: {why}"),
-            Self::Unread(why) => write!(f, "it cannot be read: {why}"),
+            Self::Unreadable(why) => write!(f, "it cannot be read: {why}"),
             Self::Unfinished => f.write_str("it is not finished"),
-            Self::OfOne => f.write_str("it covers only one collection"),
-            Self::Lacks(names) => write!(f, "it does not contain {}", list(names)),
-            Self::NotWhole(names) => write!(f, "it has incomplete collections: {}", list(names)),
+            Self::SingleCollectionOnly => f.write_str("it covers only one collection"),
+            Self::MissingCollection(names) => write!(f, "it does not contain {}", list(names)),
+            Self::NotComplete(names) => write!(f, "it has incomplete collections: {}", list(names)),
             Self::Failed(names) => write!(f, "it has corrupt collections: {}", list(names)),
-            Self::GivenUp => f.write_str("a restore from it failed twice"),
-            Self::Fewer(names) => write!(
+            Self::Abandoned => f.write_str("a restore from it failed twice"),
+            Self::CollectionsVanished(names) => write!(
                 f,
                 "it is missing {}, which earlier backups contain, and no deletion was recorded: restore a specific \
                  backup with --backup",
                 list(names)
             ),
-            Self::Newer(made_by, names) => write!(
+            Self::NewerQdrant(made_by, names) => write!(
                 f,
                 "it was created by Qdrant {made_by}, which is newer than or not comparable with the running version, \
                  and {} has not passed a test restore on this version: run `entrypoint restore --backup` with \

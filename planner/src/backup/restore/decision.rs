@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::catalog::KnownBackup;
+use crate::backup::catalog::CatalogedBackup;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
@@ -31,18 +31,21 @@ pub struct RestoreDecision {
     /// The time of the request, by the clock of the task that received it.
     pub at: Utc,
     /// The operator's choice.
-    pub what: DecidedRestore,
+    #[serde(rename = "what")]
+    pub choice: RestoreChoice,
     /// The collections that are lost as a result of this decision, as reported to the operator.
     #[serde(default)]
-    pub lost: BTreeSet<CollectionName>,
+    #[serde(rename = "lost")]
+    pub lost_collections: BTreeSet<CollectionName>,
 }
 
 /// The choices that an operator has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DecidedRestore {
+pub enum RestoreChoice {
     /// Restore this backup, overriding the automatic choice.
-    Use(BackupId),
+    #[serde(rename = "use")]
+    UseBackup(BackupId),
     /// Accept the loss of the unrestored collections and serve the rest.
     AcceptLoss,
 }
@@ -53,7 +56,7 @@ pub enum DecisionEffect {
     /// The decision is already applied, or is for another restore.
     Nothing,
     /// Switch to this backup.
-    Use(BackupId),
+    UseBackup(BackupId),
     /// Delete the unrestored collections and finish the restore.
     Accept,
     /// The decision cannot be applied for this reason.
@@ -65,26 +68,28 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
     if decision.generation != record.generation || record.finished {
         return DecisionEffect::Nothing;
     }
-    match decision.what {
-        DecidedRestore::AcceptLoss if record.accepted.is_some() => DecisionEffect::Nothing,
-        DecidedRestore::AcceptLoss => DecisionEffect::Accept,
-        DecidedRestore::Use(backup) if record.backup == Some(backup) => DecisionEffect::Nothing,
-        DecidedRestore::Use(backup) if record.given_up.contains(&backup) => {
+    match decision.choice {
+        RestoreChoice::AcceptLoss if record.loss_accepted_by.is_some() => DecisionEffect::Nothing,
+        RestoreChoice::AcceptLoss => DecisionEffect::Accept,
+        RestoreChoice::UseBackup(backup) if record.backup == Some(backup) => {
+            DecisionEffect::Nothing
+        }
+        RestoreChoice::UseBackup(backup) if record.abandoned.contains(&backup) => {
             DecisionEffect::Refused(
                 "that backup is corrupt: choose another one with --backup, or use --accept-loss",
             )
         }
-        DecidedRestore::Use(backup)
+        RestoreChoice::UseBackup(backup)
             if record
-                .bad
+                .corrupt_collections
                 .iter()
-                .any(|(of, name)| *of == backup && !decision.lost.contains(name)) =>
+                .any(|(of, name)| *of == backup && !decision.lost_collections.contains(name)) =>
         {
             DecisionEffect::Refused(
                 "a collection in that backup is corrupt: repeat the request to restore the backup without it, or choose another backup",
             )
         }
-        DecidedRestore::Use(backup) => DecisionEffect::Use(backup),
+        RestoreChoice::UseBackup(backup) => DecisionEffect::UseBackup(backup),
     }
 }
 
@@ -101,7 +106,7 @@ pub fn loses_only_listed(
         .collections
         .iter()
         .filter(|(_, at)| !matches!(at, CollectionProgress::Done { .. }))
-        .filter(|(name, _)| !decision.lost.contains(name))
+        .filter(|(name, _)| !decision.lost_collections.contains(name))
         .map(|(name, _)| name.to_string())
         .collect();
     match unlisted.is_empty() {
@@ -126,9 +131,12 @@ pub fn has_chosen_or_restored(record: &RestoreProgress) -> bool {
 ///
 /// # Errors
 /// The message names the command that restores the newest intact backup.
-pub fn may_start_empty(record: &RestoreProgress, backups: &[KnownBackup]) -> Result<(), Obstacle> {
+pub fn may_start_empty(
+    record: &RestoreProgress,
+    backups: &[CatalogedBackup],
+) -> Result<(), Obstacle> {
     let intact = backups.iter().filter(|backup| {
-        !backup.tombstoned && !record.given_up.contains(&backup.id) && has_intact(record, backup)
+        !backup.tombstoned && !record.abandoned.contains(&backup.id) && has_intact(record, backup)
     });
     match intact.map(|backup| backup.id).max() {
         Some(id) if !has_chosen_or_restored(record) => Err(format!(
@@ -141,31 +149,37 @@ pub fn may_start_empty(record: &RestoreProgress, backups: &[KnownBackup]) -> Res
 }
 
 /// Whether `backup` covers all collections, and at least one of them is complete and not known to be corrupt.
-fn has_intact(record: &RestoreProgress, backup: &KnownBackup) -> bool {
-    let full = backup.contents().filter(|contents| contents.all);
+fn has_intact(record: &RestoreProgress, backup: &CatalogedBackup) -> bool {
+    let full = backup
+        .contents()
+        .filter(|contents| contents.covers_all_collections);
     let mut collections = full.into_iter().flat_map(|contents| &contents.collections);
-    collections
-        .any(|(name, listed)| listed.is_good() && !record.bad.contains(&(backup.id, name.clone())))
+    collections.any(|(name, listed)| {
+        listed.is_restorable()
+            && !record
+                .corrupt_collections
+                .contains(&(backup.id, name.clone()))
+    })
 }
 
 /// Returns the restore progress after operator `by` accepts the loss. Unrestored collections are marked for deletion.
-pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
+pub fn with_loss_accepted(record: &RestoreProgress, by: &str) -> RestoreProgress {
     let mut record = record.clone();
     for at in record.collections.values_mut() {
         if !matches!(at, CollectionProgress::Done { .. }) {
             *at = CollectionProgress::Failed(format!("loss accepted by {by}"));
         }
     }
-    record.accepted = Some(by.to_owned());
+    record.loss_accepted_by = Some(by.to_owned());
     record
 }
 
 /// Returns the restore progress with its choice of backup cleared, ready to start from another backup.
-pub fn instead(record: &RestoreProgress) -> RestoreProgress {
+pub fn without_chosen_backup(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
         backup: None,
-        older: Default::default(),
-        accepted: None,
+        fallback_backups: Default::default(),
+        loss_accepted_by: None,
         ..record.clone()
     }
 }

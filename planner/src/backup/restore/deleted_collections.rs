@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::catalog::{KnownBackup, newest_of_all};
-use crate::backup::restore::decision::{DecidedRestore, RestoreDecision};
+use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
+use crate::backup::restore::decision::{RestoreChoice, RestoreDecision};
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
@@ -14,18 +14,18 @@ use crate::records::{CollectionProgress, RestoreProgress};
 /// A missing collection counts as deleted only within one generation, where Raft is authoritative. One that is missing
 /// from a new generation may have been lost in a disaster, and counts only if it is in `accepted`. Collections that
 /// exist again, or that no backup lists anymore, are dropped from the result.
-pub fn deleted(
-    backups: &[KnownBackup],
+pub fn deletions_to_record(
+    backups: &[CatalogedBackup],
     backup: BackupId,
     generation: &GenerationId,
     present: &BTreeSet<CollectionName>,
     accepted: &BTreeSet<CollectionName>,
 ) -> BTreeMap<CollectionName, BackupId> {
-    let made = || backups.iter().filter_map(KnownBackup::contents);
+    let made = || backups.iter().filter_map(CatalogedBackup::contents);
     let listed: BTreeSet<_> = made()
         .flat_map(|contents| contents.collections.keys())
         .collect();
-    let before = newest_of_all(backups).map(|(_, contents)| &contents.deleted);
+    let before = newest_full_backup(backups).map(|(_, contents)| &contents.deleted_collections);
     let before = before.cloned().unwrap_or_default();
     let own = made().filter(|contents| contents.generation == *generation);
     let own = own.flat_map(|contents| contents.collections.keys());
@@ -39,7 +39,7 @@ pub fn deleted(
 /// The collections that count as deleted when they are missing, even though no backup of this generation lists them.
 /// These are the collections that disaster recovery restored, and those whose loss an operator accepted in a decision
 /// that has taken effect.
-pub fn accepted(
+pub fn accepted_as_deleted(
     generation: &GenerationId,
     restore: Option<&RestoreProgress>,
     decision: Option<&RestoreDecision>,
@@ -51,23 +51,28 @@ pub fn accepted(
         .map(|(name, _)| name.clone())
         .collect();
     let decision = decision.filter(|decision| decision.generation == *generation);
-    let decision = decision.filter(|decision| match decision.what {
-        DecidedRestore::AcceptLoss => true,
-        DecidedRestore::Use(backup) => restore.is_some_and(|record| record.backup == Some(backup)),
+    let decision = decision.filter(|decision| match decision.choice {
+        RestoreChoice::AcceptLoss => true,
+        RestoreChoice::UseBackup(backup) => {
+            restore.is_some_and(|record| record.backup == Some(backup))
+        }
     });
     accepted.extend(
         decision
             .into_iter()
-            .flat_map(|decision| decision.lost.clone()),
+            .flat_map(|decision| decision.lost_collections.clone()),
     );
     accepted
 }
 
 /// The collections that would be lost if only `kept` were restored: every other collection in any backup, except those
 /// recorded as deleted.
-pub fn lost(backups: &[KnownBackup], kept: &BTreeSet<CollectionName>) -> BTreeSet<CollectionName> {
-    let ended = newest_of_all(backups).map(|(_, contents)| &contents.deleted);
-    let listed = backups.iter().filter_map(KnownBackup::contents);
+pub fn lost_if_only_restoring(
+    backups: &[CatalogedBackup],
+    kept: &BTreeSet<CollectionName>,
+) -> BTreeSet<CollectionName> {
+    let ended = newest_full_backup(backups).map(|(_, contents)| &contents.deleted_collections);
+    let listed = backups.iter().filter_map(CatalogedBackup::contents);
     listed
         .flat_map(|contents| contents.collections.keys())
         .filter(|name| !kept.contains(*name))

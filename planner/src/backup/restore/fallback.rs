@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::everything::{restored, source};
-use crate::backup::catalog::{KnownBackup, newest_of_all};
+use super::disaster_recovery::{restored_collections, source_backup};
+use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
@@ -19,7 +19,7 @@ pub fn aliases(
     record: &RestoreProgress,
     manifests: &[BackupManifest],
 ) -> BTreeMap<String, CollectionName> {
-    let restored: BTreeMap<_, _> = restored(record).collect();
+    let restored: BTreeMap<_, _> = restored_collections(record).collect();
     let target_in = |backup: BackupId, alias: &str| {
         let manifest = manifests
             .iter()
@@ -51,8 +51,8 @@ pub fn aliases(
 
 /// One warning for each collection of the newest backup that was left out or restored from an older backup, grouped by
 /// the backup to protect from deletion. `decided` means that an operator chose the backup, so newer ones are ignored.
-pub fn shortfalls(
-    backups: &[KnownBackup],
+pub fn fallback_warnings(
+    backups: &[CatalogedBackup],
     record: &RestoreProgress,
     decided: bool,
 ) -> BTreeMap<BackupId, Vec<String>> {
@@ -62,13 +62,13 @@ pub fn shortfalls(
             .iter()
             .find(|it| Some(it.id) == record.backup)
             .and_then(|it| Some((it.id, it.contents()?))),
-        false => newest_of_all(backups),
+        false => newest_full_backup(backups),
     };
     let Some((newest, contents)) = expected else {
         return found;
     };
     for name in contents.collections.keys() {
-        let from = source(record, name).filter(|_| record.collections.contains_key(name));
+        let from = source_backup(record, name).filter(|_| record.collections.contains_key(name));
         let (kept, why) = match from {
             Some(from) if from == newest => continue,
             Some(from) => {
@@ -81,8 +81,8 @@ pub fn shortfalls(
             None => {
                 let good = backups.iter().filter(|it| {
                     let entry = it.contents().and_then(|it| it.collections.get(name));
-                    entry.is_some_and(|entry| entry.is_good())
-                        && !record.bad.contains(&(it.id, name.clone()))
+                    entry.is_some_and(|entry| entry.is_restorable())
+                        && !record.corrupt_collections.contains(&(it.id, name.clone()))
                 });
                 let holder = good.map(|it| it.id).filter(|id| *id <= newest).max();
                 (holder.unwrap_or(newest), format!("{name} is left out"))
@@ -96,7 +96,7 @@ pub fn shortfalls(
 /// Says from when writes are missing after a restore of `chosen`. None are if it is the final backup of the `previous`
 /// generation: a later generation may have served without making a backup.
 pub fn lost_writes(chosen: &BackupManifest, previous: Option<&GenerationId>) -> Option<String> {
-    let is_final = chosen.origin == BackupOrigin::Stop && chosen.scope == BackupScope::All;
+    let is_final = chosen.origin == BackupOrigin::Final && chosen.scope == BackupScope::All;
     if is_final && previous == Some(&chosen.source.generation) {
         return None;
     }

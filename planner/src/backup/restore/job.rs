@@ -8,8 +8,8 @@
 
 use derive_more::Display;
 
-use crate::backup::restore::everything::{TRIES, Uuids, lost_among};
-use crate::backup::restore::replicas::BATCH;
+use crate::backup::restore::disaster_recovery::{CollectionUuids, MAX_ATTEMPTS, lost_among};
+use crate::backup::restore::replicas::COLLECTIONS_PER_BATCH;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
@@ -20,15 +20,15 @@ use crate::repair::cluster_view::ClusterView;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobStep {
     /// The restore job has finished or failed.
-    Over,
+    Ended,
     /// Record that these collections are being restored, before any of them is created.
     Begin(Vec<CollectionName>),
     /// Restore or resume these collections.
-    Make(Vec<CollectionName>),
+    RestoreCollections(Vec<CollectionName>),
     /// Check the restored collections once more before assigning aliases.
     Check,
     /// Remove the job's token from the restored collections' metadata, and assign the aliases.
-    Name,
+    AssignAliases,
     /// Delete these collections, then fail the job with this reason.
     Undo(Vec<CollectionName>, String),
 }
@@ -36,27 +36,33 @@ pub enum JobStep {
 /// Derives the next step from the job's record.
 pub fn next_job_step(job: &RestoreJob) -> JobStep {
     match &job.state {
-        RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Over,
-        RestoreJobState::Naming => JobStep::Name,
+        RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Ended,
+        RestoreJobState::AssigningAliases => JobStep::AssignAliases,
         RestoreJobState::Undoing(why) => {
             let begun = job
-                .pieces
+                .collections
                 .iter()
-                .filter(|(_, p)| p.at != JobCollectionState::Waiting);
+                .filter(|(_, p)| p.state != JobCollectionState::Waiting);
             JobStep::Undo(begun.map(|(name, _)| name.clone()).collect(), why.clone())
         }
         RestoreJobState::Running => {
             // Finish partially restored collections before starting new ones, so that only a few exist at a time.
-            let batch = |wanted| {
-                let pieces = job.pieces.iter().filter(|(_, piece)| piece.at == wanted);
-                let names: Vec<_> = pieces.map(|(name, _)| name.clone()).take(BATCH).collect();
+            let batch = |desired| {
+                let pieces = job
+                    .collections
+                    .iter()
+                    .filter(|(_, piece)| piece.state == desired);
+                let names: Vec<_> = pieces
+                    .map(|(name, _)| name.clone())
+                    .take(COLLECTIONS_PER_BATCH)
+                    .collect();
                 (!names.is_empty()).then_some(names)
             };
             match (
-                batch(JobCollectionState::Making),
+                batch(JobCollectionState::Restoring),
                 batch(JobCollectionState::Waiting),
             ) {
-                (Some(names), _) => JobStep::Make(names),
+                (Some(names), _) => JobStep::RestoreCollections(names),
                 (None, Some(names)) => JobStep::Begin(names),
                 (None, None) => JobStep::Check,
             }
@@ -65,10 +71,14 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
 }
 
 /// Returns the restore job with collection `name` in state `at`.
-pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) -> RestoreJob {
+pub fn with_collection_state(
+    job: &RestoreJob,
+    name: &CollectionName,
+    at: JobCollectionState,
+) -> RestoreJob {
     let mut job = job.clone();
-    if let Some(piece) = job.pieces.get_mut(name) {
-        piece.at = at;
+    if let Some(piece) = job.collections.get_mut(name) {
+        piece.state = at;
     }
     job
 }
@@ -79,20 +89,20 @@ pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
         state,
         ..job.clone()
     };
-    if job.is_over() {
+    if job.has_ended() {
         job.source = None;
-        job.pieces
+        job.collections
             .values_mut()
-            .for_each(|piece| piece.present = None);
+            .for_each(|piece| piece.existing_collection = None);
     }
     job
 }
 
 /// Returns the restore job after its backup was found corrupt. The job is rolled back after [`TRIES`] failures.
-pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
+pub fn with_backup_corrupt(job: &RestoreJob, why: &str) -> RestoreJob {
     let mut job = job.clone();
-    job.tries = job.tries.saturating_add(1);
-    if job.tries >= TRIES && job.state == RestoreJobState::Running {
+    job.attempts = job.attempts.saturating_add(1);
+    if job.attempts >= MAX_ATTEMPTS && job.state == RestoreJobState::Running {
         job.state = RestoreJobState::Undoing(why.to_owned());
     }
     job
@@ -107,7 +117,7 @@ pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str>
         RestoreJobState::Running | RestoreJobState::Undoing(_) => {
             RestoreJobState::Undoing(format!("cancelled by {by}"))
         }
-        RestoreJobState::Naming => RestoreJobState::Failed(format!(
+        RestoreJobState::AssigningAliases => RestoreJobState::Failed(format!(
             "cancelled by {by} while aliases were being assigned; the restored collections are kept"
         )),
         RestoreJobState::Finished | RestoreJobState::Failed(_) => {
@@ -119,10 +129,10 @@ pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str>
 
 /// Why a restore job must not delete or replace a collection.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum JobMustKeep {
+pub enum JobDeletionRefusal {
     /// The job is assigning aliases or has ended.
     #[display("the restore can no longer be rolled back")]
-    Over,
+    Ended,
     /// The collection is not part of the job, or the job has not started on it.
     #[display("the restore did not create it")]
     NotOurs,
@@ -133,16 +143,16 @@ pub enum JobMustKeep {
     #[display(
         "the collection's metadata does not contain this restore's marker, so the restore did not create it"
     )]
-    NoMark,
+    NoJobToken,
     /// The request did not ask to replace the collection.
     #[display("the restore request did not ask to replace the collection")]
-    NotAsked,
+    NotRequested,
     /// Some of the job's collections are not restored yet.
     #[display("not all collections are restored yet")]
-    Early,
+    NotAllRestored,
     /// The collection's uuid has changed since the request.
     #[display("the collection was recreated after the restore was requested")]
-    Another,
+    UuidChanged,
     /// The collection is one of the job's own.
     #[display("this restore created it")]
     Restored,
@@ -152,27 +162,29 @@ pub enum JobMustKeep {
 /// freshly read.
 ///
 /// # Errors
-/// [`JobMustKeep`].
+/// [`JobDeletionRefusal`].
 pub fn may_delete(
     job: &RestoreJob,
     name: &CollectionName,
     mark: Option<&Token>,
-) -> Result<(), JobMustKeep> {
+) -> Result<(), JobDeletionRefusal> {
     let undoing = match job.state {
         RestoreJobState::Running => false,
         RestoreJobState::Undoing(_) => true,
-        RestoreJobState::Naming | RestoreJobState::Finished | RestoreJobState::Failed(_) => {
-            return Err(JobMustKeep::Over);
+        RestoreJobState::AssigningAliases
+        | RestoreJobState::Finished
+        | RestoreJobState::Failed(_) => {
+            return Err(JobDeletionRefusal::Ended);
         }
     };
-    match job.pieces.get(name).map(|piece| &piece.at) {
-        None | Some(JobCollectionState::Waiting) => return Err(JobMustKeep::NotOurs),
-        Some(JobCollectionState::Done { .. }) if !undoing => return Err(JobMustKeep::Done),
-        Some(JobCollectionState::Done { .. } | JobCollectionState::Making) => {}
+    match job.collections.get(name).map(|piece| &piece.state) {
+        None | Some(JobCollectionState::Waiting) => return Err(JobDeletionRefusal::NotOurs),
+        Some(JobCollectionState::Done { .. }) if !undoing => return Err(JobDeletionRefusal::Done),
+        Some(JobCollectionState::Done { .. } | JobCollectionState::Restoring) => {}
     }
     match mark == Some(&job.token) {
         true => Ok(()),
-        false => Err(JobMustKeep::NoMark),
+        false => Err(JobDeletionRefusal::NoJobToken),
     }
 }
 
@@ -180,42 +192,44 @@ pub fn may_delete(
 /// replaces. `uuid` and `mark` are those of `old`, freshly read.
 ///
 /// # Errors
-/// [`JobMustKeep`].
+/// [`JobDeletionRefusal`].
 pub fn may_replace(
     job: &RestoreJob,
     piece: &CollectionName,
     old: &CollectionName,
     uuid: &str,
     mark: Option<&Token>,
-) -> Result<(), JobMustKeep> {
-    if job.state != RestoreJobState::Naming {
-        return Err(JobMustKeep::Early);
+) -> Result<(), JobDeletionRefusal> {
+    if job.state != RestoreJobState::AssigningAliases {
+        return Err(JobDeletionRefusal::NotAllRestored);
     }
     if job
-        .pieces
+        .collections
         .values()
-        .any(|piece| !matches!(piece.at, JobCollectionState::Done { .. }))
+        .any(|piece| !matches!(piece.state, JobCollectionState::Done { .. }))
     {
-        return Err(JobMustKeep::Early);
+        return Err(JobDeletionRefusal::NotAllRestored);
     }
-    if job.pieces.contains_key(old) || mark == Some(&job.token) {
-        return Err(JobMustKeep::Restored);
+    if job.collections.contains_key(old) || mark == Some(&job.token) {
+        return Err(JobDeletionRefusal::Restored);
     }
-    let Some(piece) = job.pieces.get(piece) else {
-        return Err(JobMustKeep::NotOurs);
+    let Some(piece) = job.collections.get(piece) else {
+        return Err(JobDeletionRefusal::NotOurs);
     };
-    match &piece.then {
+    match &piece.name_change {
         // Without a uuid, the old collection is indistinguishable from a recreated one.
-        NameChange::Replace { uuid: wanted } if piece.subject() == old && !wanted.is_empty() => {
-            match wanted == uuid {
+        NameChange::Replace { uuid: desired }
+            if piece.existing_name() == old && !desired.is_empty() =>
+        {
+            match desired == uuid {
                 true => Ok(()),
-                false => Err(JobMustKeep::Another),
+                false => Err(JobDeletionRefusal::UuidChanged),
             }
         }
         NameChange::Nothing
-        | NameChange::Name
-        | NameChange::Switch
-        | NameChange::Replace { .. } => Err(JobMustKeep::NotAsked),
+        | NameChange::TakeFreeName
+        | NameChange::SwitchAlias
+        | NameChange::Replace { .. } => Err(JobDeletionRefusal::NotRequested),
     }
 }
 
@@ -224,14 +238,17 @@ pub fn may_replace(
 ///
 /// # Errors
 /// The state of a collection is unknown.
-pub fn lost(
+pub fn lost_collections(
     view: &ClusterView,
-    uuids: &Uuids,
+    uuids: &CollectionUuids,
     job: &RestoreJob,
 ) -> Result<Vec<CollectionName>, Obstacle> {
-    let made = job.pieces.iter().map(|(name, piece)| match &piece.at {
-        JobCollectionState::Done { uuid } => (name, Some(uuid)),
-        _ => (name, None),
-    });
+    let made = job
+        .collections
+        .iter()
+        .map(|(name, piece)| match &piece.state {
+            JobCollectionState::Done { uuid } => (name, Some(uuid)),
+            _ => (name, None),
+        });
     lost_among(view, uuids, made)
 }

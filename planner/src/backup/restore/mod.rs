@@ -1,13 +1,13 @@
 //! Restore decisions: which backup to use, and which step comes next.
 
+pub mod capacity;
 pub mod choose;
 pub mod decision;
 pub mod deleted_collections;
-pub mod everything;
+pub mod disaster_recovery;
 pub mod fallback;
 pub mod job;
 pub mod other_store;
 pub mod replicas;
 pub mod request;
-pub mod room;
 pub mod shard_keys;

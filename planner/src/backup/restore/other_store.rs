@@ -48,7 +48,7 @@ pub fn source_store(
 /// The manifest of a backup in `source`, if that backup can still be restored.
 ///
 /// # Errors
-/// [`Refusal::Unread`] can be retried. Any other error ends the job: the other cluster may prune its backups.
+/// [`Refusal::Unreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
 pub fn restorable_manifest(
     source: &SourceStore,
     backup: BackupId,
@@ -56,19 +56,21 @@ pub fn restorable_manifest(
     tombstone: RecordRead<Tombstone>,
 ) -> Result<BackupManifest, Refusal> {
     match (manifest, tombstone) {
-        (RecordRead::Absent, _) | (_, RecordRead::Good(_) | RecordRead::Refused(_)) => {
+        (RecordRead::Absent, _) | (_, RecordRead::Valid(_) | RecordRead::Invalid(_)) => {
             Err(Refusal::NotFound(format!(
                 "backup {backup} was deleted from that store; restore a newer one, or pin it in the other cluster first"
             )))
         }
-        (RecordRead::Unread(why), _) | (_, RecordRead::Unread(why)) => Err(Refusal::Unread(why)),
-        (RecordRead::Refused(why), _) => Err(Refusal::Conflict(format!(
+        (RecordRead::Unreadable(why), _) | (_, RecordRead::Unreadable(why)) => {
+            Err(Refusal::Unreadable(why))
+        }
+        (RecordRead::Invalid(why), _) => Err(Refusal::Conflict(format!(
             "{why}; choose another backup with --backup"
         ))),
-        (RecordRead::Good(manifest), _) if manifest.source.cluster == source.cluster => {
+        (RecordRead::Valid(manifest), _) if manifest.source.cluster == source.cluster => {
             Ok(manifest)
         }
-        (RecordRead::Good(manifest), _) => Err(Refusal::Conflict(format!(
+        (RecordRead::Valid(manifest), _) => Err(Refusal::Conflict(format!(
             "backup {backup} belongs to cluster {}, not to {}; mount the same store on every task",
             manifest.source.cluster, source.cluster
         ))),
@@ -92,10 +94,10 @@ pub fn store_to_serve<'a>(
 
 /// The backup of this cluster that retention must keep for the job.
 pub fn own_backup_in_use(job: &RestoreJob) -> Option<BackupId> {
-    (!job.is_over() && job.source.is_none()).then_some(job.backup)
+    (!job.has_ended() && job.source.is_none()).then_some(job.backup)
 }
 
 /// Prefixes the error message `why` with the URL of the source store.
-pub fn located(url: &str, why: &str) -> String {
+pub fn with_store_url(url: &str, why: &str) -> String {
     format!("Cannot restore from {url}: {why}")
 }

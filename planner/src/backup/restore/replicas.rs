@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::everything::Holders;
+use super::disaster_recovery::ReplicaHolders;
 use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
@@ -18,7 +18,7 @@ use crate::repair::cluster_view::{ClusterView, Collection, Peer};
 use crate::repair::moves_wait_for_sizes;
 
 /// How many collections are restored at a time.
-pub const BATCH: usize = 32;
+pub const COLLECTIONS_PER_BATCH: usize = 32;
 /// A shard whose backup file is smaller than this is about as cheap to move after it is loaded as before.
 const SMALL_FILE_BYTES: u64 = 32 << 20;
 /// Moving an empty replica takes less than this. A longer transfer is copying data, and may take hours.
@@ -40,7 +40,7 @@ pub enum LoadState {
 
 /// The state of one replica's recovery from a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Load {
+pub struct ReplicaLoad {
     /// The path of the backup's file on the control port.
     pub file: String,
     /// The progress of loading the file.
@@ -48,7 +48,7 @@ pub struct Load {
 }
 
 /// The backup files that one task is loading or has loaded for one collection, by shard.
-pub type Loads = BTreeMap<ShardId, Load>;
+pub type Loads = BTreeMap<ShardId, ReplicaLoad>;
 
 /// Checks that the restore of `collection` from `files` can continue with what the peers have loaded.
 ///
@@ -84,7 +84,7 @@ pub fn may_resume(
 /// Whether replicas should be spread over the zones during a disaster recovery that has yet to load files of these
 /// sizes. Qdrant ignores zones when it places a new collection. A large replica is moved while it is empty, but moving
 /// a small one takes longer than loading it, so that can wait until clients are served.
-pub fn moves_before_loads(mut file_sizes: impl Iterator<Item = u64>) -> bool {
+pub fn should_rebalance_first(mut file_sizes: impl Iterator<Item = u64>) -> bool {
     file_sizes.any(|bytes| bytes >= SMALL_FILE_BYTES)
 }
 
@@ -103,7 +103,7 @@ pub fn waits_for_moves(
 }
 
 /// Whether one of `holders` is dead or removed, so that repair must replace its replicas before the restore continues.
-pub fn has_lost_holder(view: &ClusterView, holders: &Holders) -> bool {
+pub fn has_lost_holder(view: &ClusterView, holders: &ReplicaHolders) -> bool {
     holders.values().flatten().any(|peer| is_gone(view, *peer))
 }
 
@@ -142,7 +142,7 @@ pub fn may_keep_loading(before: &BTreeSet<PeerId>, now: &BTreeSet<PeerId>) -> Re
 /// # Errors
 /// The dead peer that repair has not removed yet.
 pub fn dead_peers_are_removed(view: &ClusterView) -> Result<(), Obstacle> {
-    match view.peers.keys().find(|peer| view.dead(**peer)) {
+    match view.peers.keys().find(|peer| view.is_dead(**peer)) {
         Some(peer) => Err(format!("dead peer {peer} has not been removed from Raft yet").into()),
         None => Ok(()),
     }
@@ -184,7 +184,7 @@ fn no_live_peer_loads(
     reports: &BTreeMap<PeerId, Loads>,
     is_loading: fn(&LoadState) -> bool,
 ) -> Result<(), Obstacle> {
-    for peer in view.peers.keys().filter(|peer| !view.dead(**peer)) {
+    for peer in view.peers.keys().filter(|peer| !view.is_dead(**peer)) {
         let loads = reports.get(peer);
         let loads = loads
             .ok_or_else(|| format!("peer {peer} has not reported which shards it is loading"))?;

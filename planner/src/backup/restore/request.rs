@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::choose::{SkipReason, WantedCollections, choose_backup_to_restore, may_open};
-use crate::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use super::choose::{DesiredCollections, SkipReason, choose_backup_to_restore, may_open};
+use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, CollectionEntry};
@@ -32,7 +32,8 @@ pub struct RestoreRequest {
     pub new_name: Option<CollectionName>,
     /// Move the existing collection's aliases to the restored one at the end.
     #[serde(default)]
-    pub switch: bool,
+    #[serde(rename = "switch")]
+    pub switch_alias: bool,
     /// Delete the existing collections at the end, and make their names aliases of the restored ones.
     #[serde(default)]
     pub replace: bool,
@@ -58,14 +59,16 @@ pub enum Refusal {
     /// The request conflicts with the current state.
     Conflict(String),
     /// Required state is temporarily unreadable.
-    Unread(String),
+    Unreadable(String),
 }
 
 impl Refusal {
     /// The message for the operator.
     pub fn why(&self) -> &str {
-        let (Self::Invalid(why) | Self::NotFound(why) | Self::Conflict(why) | Self::Unread(why)) =
-            self;
+        let (Self::Invalid(why)
+        | Self::NotFound(why)
+        | Self::Conflict(why)
+        | Self::Unreadable(why)) = self;
         why
     }
 }
@@ -79,7 +82,7 @@ impl RestoreRequest {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] with the first contradiction.
-    pub fn makes_sense(&self) -> Result<(), Refusal> {
+    pub fn validate(&self) -> Result<(), Refusal> {
         let bad = |why: &str| Err(Refusal::Invalid(why.to_owned()));
         if self.new_name.is_some() && self.collection.is_none() {
             return bad("--as needs --collection: it renames a single collection");
@@ -87,14 +90,14 @@ impl RestoreRequest {
         if self.from.is_some() && self.collection.is_none() {
             return bad("--from needs --collection: one collection is restored at a time");
         }
-        if self.switch && self.new_name.is_none() {
+        if self.switch_alias && self.new_name.is_none() {
             return bad("--switch needs --as: it moves aliases to a collection with another name");
         }
-        if self.switch && self.replace {
+        if self.switch_alias && self.replace {
             return bad("--switch keeps the existing collection, --replace deletes it: choose one");
         }
         let more =
-            self.backup.is_some() || self.collection.is_some() || self.replace || self.switch;
+            self.backup.is_some() || self.collection.is_some() || self.replace || self.switch_alias;
         if self.accept_loss && (more || self.newer_qdrant) {
             return bad("--accept-loss cannot be combined with other restore options");
         }
@@ -107,7 +110,7 @@ impl RestoreRequest {
 /// # Errors
 /// The backup is missing, unfinished, unreadable, foreign or being deleted, or the running Qdrant cannot open it.
 pub fn named_backup(
-    seen: &[KnownBackup],
+    seen: &[CatalogedBackup],
     backup: BackupId,
     request: &RestoreRequest,
 ) -> Result<BackupId, Refusal> {
@@ -116,12 +119,16 @@ pub fn named_backup(
         None => Err(Refusal::NotFound(format!("backup {backup} does not exist"))),
         Some(seen) if seen.tombstoned => not("it is being deleted".to_owned()),
         Some(seen) => match &seen.state {
-            BackupState::Made(contents) => opens(backup, contents, request).map(|()| backup),
-            BackupState::Bare | BackupState::Unfinished { .. } => {
+            BackupState::Finished(contents) => {
+                check_qdrant_version(backup, contents, request).map(|()| backup)
+            }
+            BackupState::EmptyDirectory | BackupState::Unfinished { .. } => {
                 not("it is not finished".to_owned())
             }
             BackupState::Foreign(why) => not(why.clone()),
-            BackupState::Unread(why) => Err(Refusal::Unread(format!("backup {backup}: {why}"))),
+            BackupState::Unreadable(why) => {
+                Err(Refusal::Unreadable(format!("backup {backup}: {why}")))
+            }
         },
     }
 }
@@ -130,7 +137,7 @@ pub fn named_backup(
 ///
 /// # Errors
 /// The backup is from a newer Qdrant version and has not passed a test restore.
-pub fn opens(
+pub fn check_qdrant_version(
     backup: BackupId,
     contents: &BackupContents,
     request: &RestoreRequest,
@@ -139,9 +146,9 @@ pub fn opens(
         .collections
         .iter()
         .filter(|(_, entry)| entry.complete);
-    let wanted = complete.map(|(name, _)| name.clone());
-    let wanted = wanted.filter(|name| request.collection.as_ref().is_none_or(|one| one == name));
-    let may = may_open(contents, &wanted.collect());
+    let desired = complete.map(|(name, _)| name.clone());
+    let desired = desired.filter(|name| request.collection.as_ref().is_none_or(|one| one == name));
+    let may = may_open(contents, &desired.collect());
     may.map_err(|why| Refusal::Conflict(format!("backup {backup}: {why}")))
 }
 
@@ -149,14 +156,18 @@ pub fn opens(
 ///
 /// # Errors
 /// No backup is usable, or a newer one was skipped for a reason that needs the operator's decision.
-pub fn newest_backup(seen: &[KnownBackup], request: &RestoreRequest) -> Result<BackupId, Refusal> {
-    let wanted = match &request.collection {
-        Some(name) => WantedCollections::These(BTreeSet::from([name.clone()])),
-        None => WantedCollections::All,
+pub fn newest_backup(
+    seen: &[CatalogedBackup],
+    request: &RestoreRequest,
+) -> Result<BackupId, Refusal> {
+    let desired = match &request.collection {
+        Some(name) => DesiredCollections::Named(BTreeSet::from([name.clone()])),
+        None => DesiredCollections::All,
     };
-    let choice = choose_backup_to_restore(seen, &wanted, &BTreeSet::new());
+    let choice = choose_backup_to_restore(seen, &desired, &BTreeSet::new());
     if let Some(backup) = choice.backup {
-        let untested = |(_, why): &&(BackupId, SkipReason)| matches!(why, SkipReason::Newer(..));
+        let untested =
+            |(_, why): &&(BackupId, SkipReason)| matches!(why, SkipReason::NewerQdrant(..));
         if let Some((newer, why)) = choice.skipped.iter().find(untested) {
             return conflict(format!(
                 "backup {newer} is newer than the restorable backup {backup}: {why}; or choose {backup} with --backup"
@@ -201,7 +212,7 @@ impl ExistingCollections {
 
 /// Finds the collection in a backup that `name` refers to. If `name` is an alias whose current target is in the backup,
 /// that target is used. Otherwise it is the collection that had this name or alias when the backup was taken.
-pub fn meant<'a>(
+pub fn resolve_collection<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
     existing: &ExistingCollections,
@@ -251,13 +262,15 @@ pub fn job_collections(
     existing: &ExistingCollections,
 ) -> Result<BTreeMap<CollectionName, JobCollection>, Refusal> {
     let backup = manifest.backup;
-    let wanted: Vec<_> = match &request.collection {
+    let desired: Vec<_> = match &request.collection {
         // This cluster's aliases say nothing about the collections of another cluster.
         Some(name) if request.from.is_some() => manifest.named(&name.0).into_iter().collect(),
-        Some(name) => meant(name, manifest, existing).into_iter().collect(),
+        Some(name) => resolve_collection(name, manifest, existing)
+            .into_iter()
+            .collect(),
         None => manifest.collections.iter().collect(),
     };
-    if wanted.is_empty() {
+    if desired.is_empty() {
         let what = request.collection.as_ref().map_or_else(
             || "no collections".to_owned(),
             |name| format!("no collection {name}"),
@@ -265,38 +278,38 @@ pub fn job_collections(
         return Err(Refusal::NotFound(format!("backup {backup} has {what}")));
     }
     let mut pieces = BTreeMap::new();
-    for entry in wanted {
+    for entry in desired {
         let from = &entry.name;
         if !entry.complete || entry.description.is_none() {
             return conflict(format!(
                 "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"
             ));
         }
-        let asked = request.collection.as_ref().unwrap_or(from);
-        let present = existing.target(asked);
+        let requested = request.collection.as_ref().unwrap_or(from);
+        let present = existing.target(requested);
         if pieces
             .values()
-            .any(|other: &JobCollection| other.subject() == present)
+            .any(|other: &JobCollection| other.existing_name() == present)
         {
             return conflict(format!(
                 "two collections of backup {backup} would replace {present}: restore them one by one with --collection"
             ));
         }
         let old = existing.uuids.get(present);
-        let beside = unused_name(asked, backup, |name| {
+        let beside = unused_name(requested, backup, |name| {
             existing.is_taken(name) || pieces.contains_key(name)
         });
-        let (name, then) = match (&request.new_name, request.replace, old) {
+        let (name, name_change) = match (&request.new_name, request.replace, old) {
             (Some(name), false, _) => (name.clone(), NameChange::Nothing),
-            (None, _, None) => (beside, NameChange::Name),
+            (None, _, None) => (beside, NameChange::TakeFreeName),
             (None, false, Some(_)) => {
                 return conflict(format!(
-                    "collection {asked} already exists: restore it under another name with --as (add --switch to move its aliases), or use --replace"
+                    "collection {requested} already exists: restore it under another name with --as (add --switch to move its aliases), or use --replace"
                 ));
             }
             (Some(_), true, None) => {
                 return conflict(format!(
-                    "cannot replace collection {asked}: it does not exist"
+                    "cannot replace collection {requested}: it does not exist"
                 ));
             }
             (name, true, Some(old)) => {
@@ -308,14 +321,14 @@ pub fn job_collections(
                 (name.clone().unwrap_or(beside), NameChange::Replace { uuid })
             }
         };
-        let then = match request.switch {
+        let name_change = match request.switch_alias {
             true if old.is_none() => {
                 return conflict(format!(
-                    "cannot switch the aliases of collection {asked}: it does not exist"
+                    "cannot switch the aliases of collection {requested}: it does not exist"
                 ));
             }
-            true => NameChange::Switch,
-            false => then,
+            true => NameChange::SwitchAlias,
+            false => name_change,
         };
         if existing.is_taken(&name) {
             return conflict(format!(
@@ -324,9 +337,10 @@ pub fn job_collections(
         }
         let piece = JobCollection {
             from: from.clone(),
-            at: JobCollectionState::Waiting,
-            present: (present != from && then != NameChange::Nothing).then(|| present.clone()),
-            then,
+            state: JobCollectionState::Waiting,
+            existing_collection: (present != from && name_change != NameChange::Nothing)
+                .then(|| present.clone()),
+            name_change,
         };
         pieces.insert(name, piece);
     }

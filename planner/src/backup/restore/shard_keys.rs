@@ -64,8 +64,8 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
 /// A name for a temporary (filler) shard key that does not collide with any of `keys`.
 fn unlike(keys: &BTreeMap<&ShardKey, Vec<u32>>, number: u32) -> ShardKey {
     let mut name = format!("entrypoint-filler-{number}");
-    while keys.contains_key(&ShardKey::Word(name.clone())) {
+    while keys.contains_key(&ShardKey::Text(name.clone())) {
         name.push('-');
     }
-    ShardKey::Word(name)
+    ShardKey::Text(name)
 }

@@ -6,13 +6,13 @@ use crate::backup::verify::plan::{VerifiableBackup, VerifiableFile, Verification
 use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
 
-/// The first file of `backup` that Qdrant version `running` has not test-restored yet. `room` is the largest file size
+/// The first file of `backup` that Qdrant version `running` has not test-restored yet. `capacity` is the largest file size
 /// that any task can restore, and `tried` holds recent attempts that ended without a result.
 pub fn test_due(
     backups: &[VerifiableBackup],
     backup: BackupId,
     running: &str,
-    room: u64,
+    capacity: u64,
     tried: &BTreeSet<Verification>,
 ) -> Option<Verification> {
     let target = backups.iter().find(|target| target.backup == backup)?;
@@ -23,7 +23,7 @@ pub fn test_due(
         })
     };
     let untested = target.files.iter();
-    let untested = untested.filter(|file| file.bytes <= room && !tested(file));
+    let untested = untested.filter(|file| file.bytes <= capacity && !tested(file));
     let mut candidates = untested.map(|file| target.restore_of(file));
     candidates.find(|work| !tried.contains(work))
 }

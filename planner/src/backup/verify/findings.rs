@@ -23,7 +23,7 @@ impl<'a> Findings<'a> {
         let all = records.into_iter().flat_map(|record| {
             let checked = record.checked.iter();
             let own = checked.filter(move |c| c.index == index && c.shard == shard);
-            own.map(move |c| (record, c.wrong.is_some()))
+            own.map(move |c| (record, c.corruption.is_some()))
         });
         Self(all.collect())
     }
@@ -37,7 +37,7 @@ impl<'a> Findings<'a> {
     pub(crate) fn is_failed(&self, repository: bool, running: &str) -> bool {
         let mut failures = self.0.iter().filter(|(_, failed)| *failed);
         failures.any(|(record, _)| match record.level {
-            VerificationLevel::L0 => !repository || self.standing_failures().next().is_some(),
+            VerificationLevel::L0 => !repository || self.unresolved_failures().next().is_some(),
             VerificationLevel::L1 => true,
             VerificationLevel::L2 => record.qdrant == running,
         })
@@ -50,7 +50,7 @@ impl<'a> Findings<'a> {
     }
 
     /// The times of the checksum (`l0`) failures that are not followed by a strictly later successful read.
-    pub(super) fn standing_failures(&self) -> impl Iterator<Item = Utc> {
+    pub(super) fn unresolved_failures(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
         let failures = self.0.iter().filter(move |(record, failed)| {
             *failed && record.level == VerificationLevel::L0 && Some(record.at) >= good
@@ -61,7 +61,7 @@ impl<'a> Findings<'a> {
     /// The earliest timestamp that a new verification record must have to override the file's current result. `failed`
     /// is the new outcome. Returns `None` if that matches the current result.
     pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
-        let present = match (self.standing_failures().max(), failed) {
+        let present = match (self.unresolved_failures().max(), failed) {
             (Some(failure), false) => Some(failure),
             (None, true) => self.last_good_read(),
             (Some(_), true) | (None, false) => None,

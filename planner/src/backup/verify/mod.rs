@@ -1,9 +1,9 @@
 //! Backup verification: what to read or test-restore next, on which task, and how to interpret the results.
 
 pub mod before_restore;
+pub mod capacity;
 pub(crate) mod findings;
 pub mod plan;
-pub mod room;
 pub mod samples;
 pub mod scheduler;
 pub mod scratch;

@@ -23,31 +23,31 @@ use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
-/// The approximate number of bytes that test restores may read per [`VerificationPace::restored_again`] interval.
+/// The approximate number of bytes that test restores may read per [`VerificationPace::test_restore_every`] interval.
 const RESTORE_BUDGET: u64 = 25 << 30;
 
 /// How often backups are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationPace {
     /// The pause between the end of one verification and the start of the next.
-    pub between: Duration,
+    pub pause_between: Duration,
     /// The minimum time between two test restores of a shard.
-    pub restored_again: Duration,
+    pub test_restore_every: Duration,
     /// The time after which a verified backup is read again to check its hashes.
-    pub read_again: Duration,
+    pub reread_every: Duration,
     /// The retry delay for a verification that ended without a result.
-    pub tried_again: Duration,
+    pub retry_delay: Duration,
 }
 
 impl VerificationPace {
     /// Derives all intervals from the pause between verifications. With a pause of one minute, each shard is
     /// test-restored every six hours and each backup is read again after 30 days.
-    pub fn of(between: Duration) -> Self {
+    pub fn of(pause_between: Duration) -> Self {
         Self {
-            between,
-            restored_again: between.saturating_mul(6 * 60),
-            read_again: between.saturating_mul(30 * 24 * 60),
-            tried_again: between.saturating_mul(10),
+            pause_between,
+            test_restore_every: pause_between.saturating_mul(6 * 60),
+            reread_every: pause_between.saturating_mul(30 * 24 * 60),
+            retry_delay: pause_between.saturating_mul(10),
         }
     }
 
@@ -57,14 +57,14 @@ impl VerificationPace {
         let bytes = files.iter().map(|file| file.bytes);
         let factor = bytes.fold(0, u64::saturating_add).div_ceil(RESTORE_BUDGET);
         let factor = u32::try_from(factor.max(1)).unwrap_or(u32::MAX);
-        let interval = self.restored_again.saturating_mul(factor);
-        interval.min(self.read_again)
+        let interval = self.test_restore_every.saturating_mul(factor);
+        interval.min(self.reread_every)
     }
 
     /// How long a task may skip rereading a chunk that it has already verified. Backups in the repository share most of
     /// their chunks.
-    pub fn chunk_again(&self) -> Duration {
-        self.read_again / 2
+    pub fn chunk_reread_interval(&self) -> Duration {
+        self.reread_every / 2
     }
 }
 
@@ -103,9 +103,10 @@ impl Verification {
 
 /// Assigns a verification job to a task. The leader publishes it in its node report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct VerificationOrder {
+pub struct VerificationAssignment {
     /// The job to run.
-    pub work: Verification,
+    #[serde(rename = "work")]
+    pub verification: Verification,
     /// The peer whose task runs the job.
     pub peer: PeerId,
     /// When the order was issued, by the leader's clock. Distinguishes repeated orders for the same job.
@@ -114,11 +115,13 @@ pub struct VerificationOrder {
 
 /// A task's response to a verification job that the leader assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct VerificationAnswer {
+pub struct AssignmentProgress {
     /// The job assignment that this response refers to.
-    pub order: VerificationOrder,
+    #[serde(rename = "order")]
+    pub assignment: VerificationAssignment,
     /// The progress of the job.
-    pub stands: VerificationProgress,
+    #[serde(rename = "stands")]
+    pub progress: VerificationProgress,
 }
 
 /// The progress of a verification job.
@@ -130,7 +133,8 @@ pub enum VerificationProgress {
     /// The job has finished, and its result is in the store.
     Recorded,
     /// The job could not check everything, which does not mean that the backup is corrupt. Holds the reason.
-    Nothing(String),
+    #[serde(rename = "nothing")]
+    Inconclusive(String),
 }
 
 /// The verification section of a task's node report.
@@ -138,13 +142,16 @@ pub enum VerificationProgress {
 pub struct VerificationReport {
     /// The size in bytes of the largest file that the task can test-restore now. Zero if it cannot restore any.
     #[serde(default)]
-    pub room: u64,
+    #[serde(rename = "room")]
+    pub test_restore_capacity: u64,
     /// The verification job that is currently assigned, and to which peer. Only the leader sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub order: Option<VerificationOrder>,
+    #[serde(rename = "order")]
+    pub assignment: Option<VerificationAssignment>,
     /// The task's response to the last verification job assigned to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answer: Option<VerificationAnswer>,
+    #[serde(rename = "answer")]
+    pub response: Option<AssignmentProgress>,
 }
 
 /// The files and verification records of a backup that has a manifest and no tombstone.
@@ -212,7 +219,7 @@ impl VerifiableBackup {
     /// The times of a backup file's failed reads since its last successful one. Empty unless it is in the repository.
     fn read_failures(&self, index: CollectionIndex, shard: ShardId) -> Vec<Utc> {
         let findings = Findings::of(&self.verifications, index, shard);
-        let failures = findings.standing_failures();
+        let failures = findings.unresolved_failures();
         failures.filter(|_| self.repository).collect()
     }
 
@@ -230,13 +237,13 @@ impl VerifiableBackup {
 
     /// The timestamp for a new verification record: `now`, or just after the records that it overrides if those are
     /// later. They may come from a task whose clock is ahead.
-    pub fn time_for(&self, record: &VerificationRecord, now: Utc) -> Utc {
+    pub fn next_record_time(&self, record: &VerificationRecord, now: Utc) -> Utc {
         if !self.repository || record.level == VerificationLevel::L2 {
             return now;
         }
         let earliest = record.checked.iter().filter_map(|checked| {
             Findings::of(&self.verifications, checked.index, checked.shard)
-                .overruled_from(checked.wrong.is_some())
+                .overruled_from(checked.corruption.is_some())
         });
         earliest.fold(now, Utc::max)
     }
@@ -263,12 +270,12 @@ impl VerifiableBackup {
     }
 
     /// Whether any file has a verification failure that applies to Qdrant version `running`.
-    pub fn is_bad(&self, running: &str) -> bool {
+    pub fn is_corrupt(&self, running: &str) -> bool {
         self.files.iter().any(|file| self.is_failed(file, running))
     }
 }
 
-/// The next verification that is due, if any. `room` is the largest file size that any task can restore, and `tried`
+/// The next verification that is due, if any. `capacity` is the largest file size that any task can restore, and `tried`
 /// holds recent attempts that ended without a result. `suspects` are the backups that may need a pack that was lost or
 /// put back since they were last read.
 pub fn due_verification(
@@ -277,7 +284,7 @@ pub fn due_verification(
     suspects: &BTreeSet<BackupId>,
     running: &str,
     now: Utc,
-    room: u64,
+    capacity: u64,
     tried: &BTreeSet<Verification>,
 ) -> Option<Verification> {
     let mut newest_first: Vec<_> = backups
@@ -305,14 +312,14 @@ pub fn due_verification(
         let at = backup.read_at()?;
         let corrupt = backup.corrupt_since();
         // Reread a corrupt backup less often as the failure gets older, because each read adds a verification record.
-        let again = corrupt.map_or(pace.read_again, |since| {
+        let again = corrupt.map_or(pace.reread_every, |since| {
             (at.since(since) / 2)
-                .max(pace.tried_again)
-                .min(pace.read_again)
+                .max(pace.retry_delay)
+                .min(pace.reread_every)
         });
         (now.since(at) >= again).then_some((corrupt.is_none(), at, read(backup)))
     });
-    let restore = || restore_due(pace, &newest_first, running, now, room, tried);
+    let restore = || restore_due(pace, &newest_first, running, now, capacity, tried);
     match old.filter(|(_, _, work)| not_tried(work)).min() {
         Some((false, _, corrupt)) => Some(corrupt),
         sound => restore().or(sound.map(|(_, _, work)| work)),
@@ -326,15 +333,15 @@ fn restore_due(
     newest_first: &[&VerifiableBackup],
     running: &str,
     now: Utc,
-    room: u64,
+    capacity: u64,
     tried: &BTreeSet<Verification>,
 ) -> Option<Verification> {
     let mut best: Option<(Option<Utc>, Verification)> = None;
     let files = &newest_first.first()?.files;
     let interval = pace.restore_interval(files);
-    for wanted in files {
+    for desired in files {
         let same =
-            |file: &&VerifiableFile| (&file.name, file.shard) == (&wanted.name, wanted.shard);
+            |file: &&VerifiableFile| (&file.name, file.shard) == (&desired.name, desired.shard);
         let of_shard = newest_first
             .iter()
             .filter_map(|backup| Some((*backup, backup.files.iter().find(same)?)));
@@ -350,7 +357,7 @@ fn restore_due(
         let newest = of_shard
             .iter()
             .find(|(backup, file)| backup.is_trusted(file, running));
-        let Some((backup, file)) = newest.filter(|(_, file)| file.bytes <= room) else {
+        let Some((backup, file)) = newest.filter(|(_, file)| file.bytes <= capacity) else {
             continue;
         };
         let restored = |verification: &VerificationRecord| {
@@ -387,19 +394,20 @@ fn restore_due(
 #[derive(Debug, Default)]
 pub struct ReadFailures {
     /// The peer whose last read ended without a result, and whether the next read should avoid that peer.
-    last: Option<(PeerId, bool)>,
+    last_passed: Option<(PeerId, bool)>,
 }
 
 impl ReadFailures {
     /// Records that a verification read on `peer` ended without a result.
     pub fn failed(&mut self, peer: PeerId, unreachable: bool) {
-        let again = self.last.is_some_and(|(last, _)| last == peer);
-        self.last = Some((peer, unreachable || again));
+        let again = self.last_passed.is_some_and(|(last, _)| last == peer);
+        self.last_passed = Some((peer, unreachable || again));
     }
 
     /// The peer that the next verification read should avoid, because it was unreachable or failed twice in a row.
-    pub fn avoided(&self) -> Option<PeerId> {
-        self.last.and_then(|(peer, moves)| moves.then_some(peer))
+    pub fn peers_to_avoid(&self) -> Option<PeerId> {
+        self.last_passed
+            .and_then(|(peer, moves)| moves.then_some(peer))
     }
 }
 
@@ -423,12 +431,12 @@ pub fn choose_verifier(
     last: &BTreeMap<TaskId, Utc>,
     failed: Option<PeerId>,
 ) -> Result<PeerId, NoVerifier> {
-    if let Some((_, why)) = view.unknown() {
+    if let Some((_, why)) = view.first_read_error() {
         return Err(format!("cannot read the replica states: {why}"));
     }
     let working = |peer: &Peer| {
-        let answer = peer.details.verification.answer.as_ref();
-        answer.is_some_and(|answer| answer.stands == VerificationProgress::Working)
+        let answer = peer.details.verification.response.as_ref();
+        answer.is_some_and(|answer| answer.progress == VerificationProgress::Working)
     };
     let mut others = view.peers.iter().filter(|(id, _)| **id != view.local_peer);
     if let Some((id, _)) =
@@ -444,7 +452,7 @@ pub fn choose_verifier(
             && peer.is_eligible()
             && !is_draining(view, **id)
             && is_stable(view, **id)
-            && bytes.is_none_or(|bytes| bytes <= peer.details.verification.room)
+            && bytes.is_none_or(|bytes| bytes <= peer.details.verification.test_restore_capacity)
             && peer
                 .details
                 .qdrant
@@ -461,13 +469,13 @@ pub fn choose_verifier(
 }
 
 fn is_draining(view: &ClusterView, peer: PeerId) -> bool {
-    let leaving = view.service.orders.leaving.as_ref();
+    let leaving = view.service.orders.drain.as_ref();
     leaving.is_some_and(|leaving| leaving.peer == peer)
 }
 
 /// Whether all of the peer's replicas are Active and it takes part in no transfer.
 fn is_stable(view: &ClusterView, peer: PeerId) -> bool {
-    view.known().all(|(_, collection)| {
+    view.readable_collections().all(|(_, collection)| {
         let moved = collection
             .transfers
             .iter()
@@ -486,18 +494,20 @@ pub struct VerificationAges {
     /// For each level, the newest backup whose files all passed it.
     pub newest: BTreeMap<VerificationLevel, BackupId>,
     /// For each level, when a file last passed it.
-    pub last: BTreeMap<VerificationLevel, Utc>,
+    #[serde(rename = "last")]
+    pub last_passed: BTreeMap<VerificationLevel, Utc>,
     /// The backups with a file that failed verification.
-    pub bad: BTreeSet<BackupId>,
+    #[serde(rename = "bad")]
+    pub corrupt_backups: BTreeSet<BackupId>,
 }
 
 /// Summarizes the verification records in the store for Qdrant version `running`.
 pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> VerificationAges {
     let mut ages = VerificationAges::default();
     for backup in backups.iter().filter(|backup| !backup.files.is_empty()) {
-        let bad = backup.is_bad(running);
+        let bad = backup.is_corrupt(running);
         if bad {
-            ages.bad.insert(backup.backup);
+            ages.corrupt_backups.insert(backup.backup);
         }
         for level in VerificationLevel::ALL {
             let counts = |verification: &VerificationRecord| {
@@ -511,7 +521,7 @@ pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> Verific
             };
             let times: Vec<Option<Utc>> = backup.files.iter().map(good).collect();
             if let Some(last) = times.iter().flatten().max() {
-                let known = ages.last.entry(level).or_insert(*last);
+                let known = ages.last_passed.entry(level).or_insert(*last);
                 *known = (*known).max(*last);
             }
             if !bad && times.iter().all(Option::is_some) {
@@ -524,7 +534,10 @@ pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> Verific
 }
 
 /// When each task last ran a verification of the same kind (read or test restore) as `work`.
-pub fn last_by(backups: &[VerifiableBackup], work: &Verification) -> BTreeMap<TaskId, Utc> {
+pub fn last_run_per_task(
+    backups: &[VerifiableBackup],
+    work: &Verification,
+) -> BTreeMap<TaskId, Utc> {
     let restores = matches!(work, Verification::Restore { .. });
     let all = backups.iter().flat_map(|backup| &backup.verifications);
     let mut last = BTreeMap::new();

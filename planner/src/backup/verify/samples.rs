@@ -146,17 +146,17 @@ pub fn compare(samples: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// The restored shard matches.
-    Good,
+    Matches,
     /// The restored shard differs. Holds a description of the difference.
-    Bad(String),
+    Differs(String),
     /// The comparison is inconclusive, so no result is recorded. Holds the reason.
-    Unclear(String),
+    Inconclusive(String),
 }
 
 /// Evaluates a test restore. `points` is the restored point count. `samples` pairs the recorded samples with the
 /// restored points, and is `None` if none were recorded. `same_version` is whether the Qdrant version that restored the
 /// file also created it.
-pub fn judge(
+pub fn evaluate_test_restore(
     file: &FileEntry,
     points: u64,
     samples: Option<(&Samples, &SampledPoints)>,
@@ -172,22 +172,22 @@ pub fn judge(
     };
     if let Some(first) = first {
         let all = deviations.len();
-        return Comparison::Bad(format!("{first} (differences in total: {all})"));
+        return Comparison::Differs(format!("{first} (differences in total: {all})"));
     }
     if let Some(first) = deviations.first() {
-        return Comparison::Unclear(format!(
+        return Comparison::Inconclusive(format!(
             "inconclusive: {first}, but a different Qdrant version created the backup"
         ));
     }
-    let (before, after) = (file.before.points, file.after.points);
+    let (before, after) = (file.points_before.points, file.points_after.points);
     let between = (before.min(after)..=before.max(after)).contains(&points);
     let compared = samples.map_or(0, |(samples, _)| samples.points.len());
     match (between, compared) {
-        (false, 0) => Comparison::Unclear(format!(
+        (false, 0) => Comparison::Inconclusive(format!(
             "inconclusive: the restored shard has {points} points, the source had {before} before and {after} after \
              the backup, and there are no sample points to compare"
         )),
         // A count outside the range is tolerated: clients may have deleted points, or the count may be an estimate.
-        _ => Comparison::Good,
+        _ => Comparison::Matches,
     }
 }

@@ -8,7 +8,7 @@ use super::plan::{
     VerifiableBackup, Verification, VerificationAges, VerificationPace, VerificationProgress,
     due_verification, verification_ages,
 };
-use super::suspects::Suspects;
+use super::suspects::SuspectBackups;
 use super::test_restores::TestRestores;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
@@ -74,8 +74,8 @@ impl VerificationState {
 /// How long a verification that ended without a result is not assigned again.
 pub fn retry_delay(pace: &VerificationPace, is_test_awaited: bool) -> Duration {
     match is_test_awaited {
-        true => pace.tried_again.min(AWAITED_RETRY_DELAY),
-        false => pace.tried_again,
+        true => pace.retry_delay.min(AWAITED_RETRY_DELAY),
+        false => pace.retry_delay,
     }
 }
 
@@ -88,7 +88,7 @@ pub struct VerificationChoice<'a> {
     /// The version that must be able to restore the backups.
     pub qdrant_version: &'a str,
     /// The backups that may depend on corrupt packs.
-    pub suspects: &'a Suspects,
+    pub suspects: &'a SuspectBackups,
     /// The test restores that are backing off.
     pub test_restores: &'a TestRestores,
     /// The verifications that wait for their [`retry_delay`].
@@ -114,7 +114,7 @@ impl VerificationChoice<'_> {
         }
         let mut postponed = self.postponed.clone();
         postponed.extend(self.test_restores.waiting(pace, backups, version, now));
-        let suspects = self.suspects.unread(backups);
+        let suspects = self.suspects.to_reread(backups);
         due_verification(pace, backups, &suspects, version, now, capacity, &postponed)
     }
 }
@@ -148,7 +148,7 @@ pub fn assignment_state(
 ) -> AssignmentState<'_> {
     match reported {
         Some(VerificationProgress::Recorded) => AssignmentState::Recorded,
-        Some(VerificationProgress::Nothing(why)) => AssignmentState::Failed(why),
+        Some(VerificationProgress::Inconclusive(why)) => AssignmentState::Failed(why),
         Some(VerificationProgress::Working) if age <= timeout(bytes) => AssignmentState::Running,
         Some(VerificationProgress::Working) => AssignmentState::Failed("timed out"),
         None if was_running => AssignmentState::Failed("the assigned task has restarted"),
@@ -174,7 +174,7 @@ pub fn failure_alarm(backups: &[VerifiableBackup], running: &str) -> Option<Stri
         .iter()
         .filter(|backup| !backup.verifications.is_empty());
     let newest = checked.max_by_key(|backup| backup.backup)?;
-    newest.is_bad(running).then(|| {
+    newest.is_corrupt(running).then(|| {
         let VerificationAges { newest: good, .. } = verification_ages(backups, running);
         let good = good.values().max();
         let good = good.map_or("no backup is known to be good".to_owned(), |backup| {

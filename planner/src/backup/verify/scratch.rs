@@ -9,9 +9,10 @@ use derive_more::Display;
 /// The name of the scratch directory for test restores. Its parent is next to Qdrant's storage directory.
 pub const FOLDER: &str = "scratch";
 /// The marker file that shows that the entrypoint created the directory. It is created first and removed last.
-pub const MARK: &str = ".entrypoint-scratch";
+pub const MARKER_FILE: &str = ".entrypoint-scratch";
 /// The exact contents of the marker file.
-pub const SAYS: &str = "a scratch Qdrant of the entrypoint; may be removed at any time\n";
+pub const MARKER_CONTENTS: &str =
+    "a scratch Qdrant of the entrypoint; may be removed at any time\n";
 
 /// The current state of the scratch directory on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,13 +20,13 @@ pub struct ObservedFolder {
     /// Whether the path is a directory and not a symlink.
     pub is_folder: bool,
     /// Whether the parent is a directory and not a symlink.
-    pub place_is_folder: bool,
+    pub parent_is_folder: bool,
     /// Whether the directory is on the same file system as its parent, that is, not a mount point.
     pub same_device: bool,
     /// Whether the directory contains Qdrant's storage or is inside it, after resolving symlinks.
-    pub meets_storage: bool,
+    pub overlaps_storage: bool,
     /// Whether the marker file exists and has the expected contents.
-    pub marked: bool,
+    pub has_marker: bool,
     /// Whether the directory is empty.
     pub empty: bool,
 }
@@ -54,23 +55,23 @@ pub enum NotScratch {
 pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     let ObservedFolder {
         is_folder,
-        place_is_folder,
+        parent_is_folder,
         same_device,
-        meets_storage,
-        marked,
+        overlaps_storage,
+        has_marker,
         empty,
     } = seen;
-    if !is_folder || !place_is_folder {
+    if !is_folder || !parent_is_folder {
         return Err(NotScratch::Folder);
     }
     if !same_device {
         return Err(NotScratch::Mounted);
     }
-    if meets_storage {
+    if overlaps_storage {
         return Err(NotScratch::Storage);
     }
     // A crash before the marker is written, or after it is removed, leaves an empty directory.
-    match marked || empty {
+    match has_marker || empty {
         true => Ok(()),
         false => Err(NotScratch::Unmarked),
     }

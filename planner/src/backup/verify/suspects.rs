@@ -25,33 +25,33 @@ type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
 
 /// Tracks which backups must be verified again when `restic/doubted/`, the list of missing or corrupt packs, changes.
 #[derive(Debug, Default)]
-pub struct Suspects {
-    doubted: BTreeSet<String>,
+pub struct SuspectBackups {
+    suspect: BTreeSet<String>,
     /// The packs that have been listed as missing or corrupt ever since this leader first read the list.
     inherited: Option<BTreeSet<String>>,
     /// Each backup's verification records from before it was flagged for rereading; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
 }
 
-impl Suspects {
+impl SuspectBackups {
     /// Updates the suspect backups from a listing of the missing or corrupt packs, made while no verification is
     /// running. `listed` holds all backups in the store, and `backups` those that could be read.
     pub fn observe(
         &mut self,
-        doubted: BTreeSet<String>,
+        suspect: BTreeSet<String>,
         listed: &BTreeSet<BackupId>,
         backups: &[VerifiableBackup],
     ) {
         self.earlier.retain(|backup, _| listed.contains(backup));
-        if !doubted.is_subset(&self.doubted) {
+        if !suspect.is_subset(&self.suspect) {
             self.earlier = listed.iter().map(|backup| (*backup, None)).collect();
-        } else if doubted != self.doubted {
+        } else if suspect != self.suspect {
             let corrupt = backups.iter().filter(|b| b.corrupt_since().is_some());
             self.earlier.extend(corrupt.map(|b| (b.backup, None)));
         }
-        let inherited = self.inherited.get_or_insert_with(|| doubted.clone());
-        inherited.retain(|pack| doubted.contains(pack));
-        self.doubted = doubted;
+        let inherited = self.inherited.get_or_insert_with(|| suspect.clone());
+        inherited.retain(|pack| suspect.contains(pack));
+        self.suspect = suspect;
         for backup in backups {
             if let Some(earlier @ None) = self.earlier.get_mut(&backup.backup) {
                 let records = backup.verifications.iter();
@@ -61,8 +61,8 @@ impl Suspects {
     }
 
     /// The backups that may need a lost pack and have a file that has not been verified since the pack was listed.
-    pub fn unread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
-        let is_unread = |backup: &&VerifiableBackup| {
+    pub fn to_reread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
+        let is_unreadable = |backup: &&VerifiableBackup| {
             let Some(Some(earlier)) = self.earlier.get(&backup.backup) else {
                 return false;
             };
@@ -72,14 +72,17 @@ impl Suspects {
             })
         };
         let in_repository = backups.iter().filter(|backup| backup.repository);
-        in_repository.filter(is_unread).map(|b| b.backup).collect()
+        in_repository
+            .filter(is_unreadable)
+            .map(|b| b.backup)
+            .collect()
     }
 
     /// Returns all missing or corrupt packs once every backup that may need them has been reread. Until then, returns
     /// an empty set.
     pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
-        match self.unread(backups).is_empty() {
-            true => self.doubted.clone(),
+        match self.to_reread(backups).is_empty() {
+            true => self.suspect.clone(),
             false => BTreeSet::new(),
         }
     }
@@ -89,7 +92,7 @@ impl Suspects {
         if backups.iter().any(|b| b.corrupt_since().is_some()) {
             return Some(CORRUPT);
         }
-        let has_new = self.inherited.as_ref()? != &self.doubted;
-        (has_new && !self.unread(backups).is_empty()).then_some(SUSPECT)
+        let has_new = self.inherited.as_ref()? != &self.suspect;
+        (has_new && !self.to_reread(backups).is_empty()).then_some(SUSPECT)
     }
 }

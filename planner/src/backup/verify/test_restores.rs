@@ -6,10 +6,10 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use crate::backup::verify::capacity::required_resources;
 use crate::backup::verify::plan::{
     VerifiableBackup, VerifiableFile, Verification, VerificationPace,
 };
-use crate::backup::verify::room::needed;
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::{VerificationLevel, VerificationRecord};
 use crate::time::{DAY, Utc};
@@ -40,8 +40,14 @@ struct ShardHistory {
 }
 
 impl TestRestores {
-    /// Updates the history from the records in the store. `room` is the largest file size that any task can restore.
-    pub fn observe(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
+    /// Updates the history from the records in the store. `capacity` is the largest file size that any task can restore.
+    pub fn observe(
+        &mut self,
+        backups: &[VerifiableBackup],
+        running: &str,
+        capacity: u64,
+        now: Utc,
+    ) {
         let mut earlier = core::mem::take(&mut self.0);
         for file in newest_files(backups) {
             let mut shard = earlier.remove(&key(file)).unwrap_or(ShardHistory {
@@ -55,7 +61,7 @@ impl TestRestores {
                 (shard.restored, shard.failures) = (recorded, None);
             }
             let since = shard.oversized_since.unwrap_or(now);
-            shard.oversized_since = (file.bytes > room).then_some(since);
+            shard.oversized_since = (file.bytes > capacity).then_some(since);
             self.0.insert(key(file), shard);
         }
     }
@@ -85,7 +91,7 @@ impl TestRestores {
             };
             let in_backoff = shard.failures.is_some_and(|(count, at)| {
                 let factor = 2_u32.saturating_pow(count.saturating_sub(1));
-                now.since(at) < pace.tried_again.saturating_mul(factor).min(interval)
+                now.since(at) < pace.retry_delay.saturating_mul(factor).min(interval)
             });
             let passed = shard.restored.is_some_and(|at| {
                 now.since(at) < interval
@@ -125,7 +131,7 @@ impl TestRestores {
                     || lasted(last.max(Some(shard.first_seen)), missed))
         };
         let overdue: Vec<_> = newest_files(backups).iter().filter(is_overdue).collect();
-        let (disk, memory) = needed(overdue.iter().map(|file| file.bytes).max()?);
+        let (disk, memory) = required_resources(overdue.iter().map(|file| file.bytes).max()?);
         let named = overdue.iter().take(NAMED);
         let mut names: Vec<_> = named
             .map(|file| format!("shard {} of {}", file.shard, file.name))

@@ -7,9 +7,9 @@
 use core::time::Duration;
 
 use crate::decision::{Alarm, Decision, Phase, Reason};
-use crate::membership::memory::{TaskMemory, count};
+use crate::membership::memory::{MembershipState, count};
 use crate::membership::quorum_recovery::may_claim;
-use crate::observation::{Child, Observation, Probe, Qdrant};
+use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
@@ -18,87 +18,107 @@ use crate::settings::Settings;
 /// iteration.
 pub(crate) fn count_time_without_commit(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) {
-    let Child::Running(Observed::Known(qdrant)) = &seen.child else {
+    let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
         // Qdrant is not responding. With at most half of the voters reachable, it could not commit anyway.
-        let few = answering(settings, seen, label) * 2 <= seen.disk.voters.len();
-        if (seen.disk.collections || seen.disk.cannot_vote(settings.address)) && few {
-            memory.no_commit = count(memory.no_commit, memory.step, settings.loss_timeout);
+        let few = answering(settings, observation, label) * 2 <= observation.disk.voters.len();
+        if (observation.disk.collections || observation.disk.cannot_vote(settings.address)) && few {
+            memory.without_commit_for = count(
+                memory.without_commit_for,
+                memory.timer_step,
+                settings.loss_timeout,
+            );
         }
         return;
     };
-    let fails = qdrant.commits == Some(false) || !qdrant.has_leader;
-    if qdrant.commits == Some(true) {
-        memory.no_commit = Duration::ZERO;
+    let fails = qdrant.can_commit == Some(false) || !qdrant.has_leader;
+    if qdrant.can_commit == Some(true) {
+        memory.without_commit_for = Duration::ZERO;
     } else if fails {
-        memory.no_commit = count(memory.no_commit, memory.step, settings.loss_timeout);
-    } else if !doubtful(settings, seen, label, qdrant) {
-        memory.no_commit = Duration::ZERO;
+        memory.without_commit_for = count(
+            memory.without_commit_for,
+            memory.timer_step,
+            settings.loss_timeout,
+        );
+    } else if !doubtful(settings, observation, label, qdrant) {
+        memory.without_commit_for = Duration::ZERO;
     }
 }
 
 /// Whether a probe write is needed: a peer is unreachable, there is no leader, or this node is not a voter.
-fn doubtful(settings: &Settings, seen: &Observation, label: &DataLabel, qdrant: &Qdrant) -> bool {
-    let peer_missing = qdrant.peers.len() > answering(settings, seen, label);
+fn doubtful(
+    settings: &Settings,
+    observation: &Observation,
+    label: &DataLabel,
+    qdrant: &Qdrant,
+) -> bool {
+    let peer_missing = qdrant.peers.len() > answering(settings, observation, label);
     peer_missing || !qdrant.has_leader || !qdrant.is_voter
 }
 
 /// Counts the reachable members that can vote, including this one. Excludes joining tasks, and empty replacements that
 /// have reused a dead member's address.
-fn answering(settings: &Settings, seen: &Observation, label: &DataLabel) -> usize {
-    let others = seen.peers.values().filter(|probe| {
+fn answering(settings: &Settings, observation: &Observation, label: &DataLabel) -> usize {
+    let others = observation.peers.values().filter(|probe| {
         matches!(probe, Probe::Task { report, .. }
             if report.service == settings.service
                 && matches!(report.state, NodeState::Member | NodeState::Stuck)
                 && !report.details.recovery.cannot_vote
                 && report.generation.as_ref() == Some(&label.generation))
     });
-    usize::from(!seen.disk.cannot_vote(settings.address)) + others.count()
+    usize::from(!observation.disk.cannot_vote(settings.address)) + others.count()
 }
 
 /// Whether no Raft entry has been committed for the loss timeout and this disk has no collections. Only a commit clears
 /// this state; restarting Qdrant does not.
-pub(crate) fn is_stuck(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
-    !seen.disk.collections && memory.no_commit >= settings.loss_timeout
+pub(crate) fn is_stuck(
+    settings: &Settings,
+    memory: &MembershipState,
+    observation: &Observation,
+) -> bool {
+    !observation.disk.collections && memory.without_commit_for >= settings.loss_timeout
 }
 
 /// Requests a probe write if the quorum is in doubt. After the loss timeout, a node without collections reports `Stuck`
 /// and no longer blocks a new cluster, and a node with data raises the quorum loss alarm.
-pub(crate) fn report_doubt(
+pub(crate) fn report_suspected_quorum_loss(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
     decision: &mut Decision,
 ) {
-    if is_stuck(settings, memory, seen) {
+    if is_stuck(settings, memory, observation) {
         if matches!(decision.state, NodeState::Member | NodeState::Joining) {
             decision.state = NodeState::Stuck;
         }
         if matches!(decision.reason, Reason::InCluster | Reason::Learner) {
-            decision.reason = Reason::Stuck;
+            decision.reason = Reason::NoQuorumAndNoData;
         }
-        if seen.disk.quarantined {
+        if observation.disk.quarantined {
             decision.alarms.push(Alarm::QuarantinedDataBlocks);
         }
     }
-    let Child::Running(Observed::Known(qdrant)) = &seen.child else {
+    let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
         return;
     };
     if !matches!(decision.phase, Phase::Member | Phase::Joining) {
         return;
     }
-    let claimed = seen.store.known().is_some_and(|s| s.undecided().is_some());
-    decision.probe_commit = doubtful(settings, seen, label, qdrant) || claimed;
-    if seen.disk.collections && memory.no_commit >= settings.loss_timeout {
+    let claimed = observation
+        .store
+        .known()
+        .is_some_and(|s| s.open_claim().is_some());
+    decision.probe_commit = doubtful(settings, observation, label, qdrant) || claimed;
+    if observation.disk.collections && memory.without_commit_for >= settings.loss_timeout {
         decision.alarms.push(Alarm::QuorumLost {
             generation: label.generation.clone(),
-            answering: answering(settings, seen, label),
+            answering: answering(settings, observation, label),
             voters: qdrant.peers.len(),
-            next: match may_claim::may_claim(settings, memory, seen, label) {
+            next: match may_claim::may_claim(settings, memory, observation, label) {
                 Ok(_) => "starting quorum recovery".to_owned(),
                 Err(why) => format!("automatic quorum recovery is blocked: {why}"),
             },

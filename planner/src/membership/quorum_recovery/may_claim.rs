@@ -9,47 +9,53 @@ use std::collections::BTreeMap;
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::ids::{GenerationId, PeerId, TaskId, Token};
 use crate::membership::evidence::our_store;
-use crate::membership::may_found;
-use crate::membership::memory::TaskMemory;
+use crate::membership::may_bootstrap;
+use crate::membership::memory::MembershipState;
 use crate::membership::quorum_recovery::survivors::{
     SurvivorView, generation_to_rejoin, reports_by_address,
 };
-use crate::observation::{Child, Dns, Observation, Store};
+use crate::observation::{Dns, Observation, QdrantProcess, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::records::{ClaimMode, DataLabel, NodeReport, NodeState, RecoveryClaim, Stage};
 use crate::settings::Settings;
 
 /// Whether this generation has lost its quorum, from this task's point of view.
-pub(crate) fn is_quorum_lost(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
+pub(crate) fn is_quorum_lost(
+    settings: &Settings,
+    memory: &MembershipState,
+    observation: &Observation,
+) -> bool {
     let lost = |label: &DataLabel| match label.stage {
         Stage::Founding => false,
-        Stage::Joining => label.rejoin.is_none() && memory.no_commit >= settings.loss_timeout,
-        Stage::Member if generation_to_rejoin(settings, seen, label).is_some() => {
-            memory.majority.complete(settings)
+        Stage::Joining => {
+            label.rejoin.is_none() && memory.without_commit_for >= settings.loss_timeout
+        }
+        Stage::Member if generation_to_rejoin(settings, observation, label).is_some() => {
+            memory.majority_unreachable.complete(settings)
         }
         Stage::Member => {
-            label.recovery_claim.is_some() || memory.no_commit >= settings.loss_timeout
+            label.recovery_claim.is_some() || memory.without_commit_for >= settings.loss_timeout
         }
     };
-    seen.disk.collections && seen.disk.label.as_ref().is_some_and(lost)
+    observation.disk.collections && observation.disk.label.as_ref().is_some_and(lost)
 }
 
 /// The last known commit index in the generation that the local data belongs to.
-pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
-    let label = seen.disk.label.as_ref();
+pub(crate) fn last_known_commit(observation: &Observation) -> Option<u64> {
+    let label = observation.disk.label.as_ref();
     if let Some(mark) = label.and_then(|label| label.recovery_claim.as_ref()) {
-        return Some(mark.commit);
+        return Some(mark.commit_index);
     }
     if let Some(mark) = label.and_then(|label| label.rejoin.as_ref()) {
-        return mark.commit;
+        return mark.commit_index;
     }
-    match &seen.child {
-        Child::Running(Observed::Known(qdrant)) => Some(qdrant.commit),
+    match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) => Some(qdrant.commit_index),
         // Qdrant would restart from the commit index on disk.
-        Child::Running(Observed::Unknown(_)) | Child::Stopped | Child::Backoff(_) => {
-            seen.disk.commit
-        }
+        QdrantProcess::Running(Observed::Unknown(_))
+        | QdrantProcess::Stopped
+        | QdrantProcess::Backoff(_) => observation.disk.commit_index,
     }
 }
 
@@ -57,17 +63,17 @@ pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
 /// peers do not count, because they block all surviving peers equally.
 pub(crate) fn why_we_cannot_claim(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<String> {
-    if let Observed::Unknown(why) = &seen.store {
+    if let Observed::Unknown(why) = &observation.store {
         return Some(format!("the store cannot be read: {why}"));
     }
-    if let Dns::Failed(why) = &seen.dns {
+    if let Dns::Failed(why) = &observation.dns {
         return Some(format!("DNS: {why}"));
     }
-    if let Some(gave_up) = &memory.gave_up {
+    if let Some(gave_up) = &memory.last_failed_claim {
         return Some(format!(
             "this task's previous claim failed: {}",
             gave_up.why
@@ -76,38 +82,40 @@ pub(crate) fn why_we_cannot_claim(
     if label.stage != Stage::Member {
         return Some("this peer is not a member of the generation".to_owned());
     }
-    SurvivorView::of(settings, seen).err().map(String::from)
+    SurvivorView::of(settings, observation)
+        .err()
+        .map(String::from)
 }
 
 /// Returns the action that claims the next generation for the survivors, or the reason why the claim is blocked.
 pub(crate) fn may_claim(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Result<Action, Obstacle> {
     if !settings.quorum_recovery {
         let what = "ENTRYPOINT_QUORUM_RECOVERY=wait requires an operator: bring the missing tasks back, set it to auto, or restore from a backup";
         return Err(what.into());
     }
-    if !is_quorum_lost(settings, memory, seen) {
+    if !is_quorum_lost(settings, memory, observation) {
         return Err("the quorum has not been lost for long enough".into());
     }
-    let store = decided_store(settings, seen, label)?;
-    if let Some((number, open)) = store.undecided() {
+    let store = decided_store(settings, observation, label)?;
+    if let Some((number, open)) = store.open_claim() {
         let task = &open.claim.task;
         return Err(format!("task {task} has claimed generation {number}").into());
     }
     // Back off after a failed claim, long enough for the others to stop deferring to this task (`most_advanced`).
-    if let Some(gave_up) = &memory.gave_up
+    if let Some(gave_up) = &memory.last_failed_claim
         && gave_up.since < settings.loss_timeout + settings.claim_timeout
     {
         return Err(format!("this task's previous claim failed: {}", gave_up.why).into());
     }
-    let view = SurvivorView::of(settings, seen)?;
-    let survivors = view.survivors(settings, seen);
+    let view = SurvivorView::of(settings, observation)?;
+    let survivors = view.survivors(settings, observation);
     no_survivor_commits(&view, &survivors)?;
-    let (voices, voters) = (view.voices(&survivors), view.voters.len());
+    let (voices, voters) = (view.reachable_voters(&survivors), view.voters.len());
     if voices * 2 > voters {
         return Err(format!(
             "{voices} of {voters} voters are a majority but cannot commit; check their network and disks"
@@ -116,9 +124,9 @@ pub(crate) fn may_claim(
     most_advanced(settings, memory, &view, &survivors)?;
     missing_peers_timed_out(settings, memory)?;
     // A single DNS response may be partial or empty (rule R3).
-    memory.dns.settled(settings, &seen.dns)?;
+    memory.dns.settled_addresses(settings, &observation.dns)?;
     let missing = view.missing(&survivors);
-    let behind = view.behind(&survivors);
+    let behind = view.stale_survivors(&survivors);
     let others = survivors
         .iter()
         .map(|(peer, report)| (*peer, report.task.clone()));
@@ -127,13 +135,13 @@ pub(crate) fn may_claim(
         previous: view.generation.clone(),
         survivors: others.chain([(view.peer, settings.task.clone())]).collect(),
         missing,
-        commit: view.commit,
+        commit: view.commit_index,
         behind,
     })
 }
 
 /// Why this task's open claim cannot proceed.
-pub(crate) enum ClaimHindered {
+pub(crate) enum ClaimBlocked {
     /// The claim may be able to proceed in a later iteration.
     NotYet(Obstacle),
     /// The claim must be abandoned.
@@ -143,38 +151,38 @@ pub(crate) enum ClaimHindered {
 /// Rechecks that quorum recovery (R8) may proceed: no missing peer shows a sign of life, and no other peer commits.
 pub(crate) fn still_allowed(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
-) -> Result<(), ClaimHindered> {
-    let store = decided_store(settings, seen, label).map_err(ClaimHindered::Never)?;
-    if let Some((claim, _)) = label.claims()
+) -> Result<(), ClaimBlocked> {
+    let store = decided_store(settings, observation, label).map_err(ClaimBlocked::Never)?;
+    if let Some((claim, _)) = label.claimed_generation()
         && store.next_number() > claim.number.saturating_add(1)
     {
-        return Err(ClaimHindered::Never(
+        return Err(ClaimBlocked::Never(
             "a higher generation has been claimed".into(),
         ));
     }
-    if label.ended.is_some() {
+    if label.final_backup.is_some() {
         // After a clean shutdown this peer was the only voter, so no peer is missing.
         return Ok(());
     }
-    let view = SurvivorView::of(settings, seen).map_err(ClaimHindered::NotYet)?;
-    let survivors = view.survivors(settings, seen);
-    no_survivor_commits(&view, &survivors).map_err(ClaimHindered::NotYet)?;
-    missing_peers_timed_out(settings, memory).map_err(ClaimHindered::NotYet)
+    let view = SurvivorView::of(settings, observation).map_err(ClaimBlocked::NotYet)?;
+    let survivors = view.survivors(settings, observation);
+    no_survivor_commits(&view, &survivors).map_err(ClaimBlocked::NotYet)?;
+    missing_peers_timed_out(settings, memory).map_err(ClaimBlocked::NotYet)
 }
 
 /// The reachable surviving peers that have not yet reported stopping Qdrant for this quorum recovery claim.
 pub(crate) fn still_running(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     claim: &GenerationId,
 ) -> Vec<TaskId> {
-    let Ok(view) = SurvivorView::of(settings, seen) else {
+    let Ok(view) = SurvivorView::of(settings, observation) else {
         return Vec::new();
     };
-    let survivors = view.survivors(settings, seen);
+    let survivors = view.survivors(settings, observation);
     survivors
         .values()
         .filter(|report| !is_stopped_for(report, &claim.token))
@@ -184,23 +192,23 @@ pub(crate) fn still_running(
 
 /// Whether the task reports that it holds data and is keeping Qdrant stopped.
 pub(crate) fn is_stopped(report: &NodeReport) -> bool {
-    report.state == NodeState::HoldsData && !report.serves
+    report.state == NodeState::HoldsData && !report.is_serving
 }
 
 /// Whether the task is keeping Qdrant stopped for this specific claim.
 pub(crate) fn is_stopped_for(report: &NodeReport, claim: &Token) -> bool {
-    is_stopped(report) && report.details.recovery.rests_for.as_ref() == Some(claim)
+    is_stopped(report) && report.details.recovery.stopped_for_claim.as_ref() == Some(claim)
 }
 
 /// Returns another task's open quorum recovery claim that lists this peer, with its claimant. Uses the store, or the
 /// claimant's node report if the store is unreadable.
 pub(crate) fn claim_for_us(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<(TaskId, RecoveryClaim)> {
-    let peer = seen.disk.peer_id?;
-    let upon = generation_to_rejoin(settings, seen, label)
+    let peer = observation.disk.peer_id?;
+    let upon = generation_to_rejoin(settings, observation, label)
         .map_or(&label.generation, |formed| &formed.generation);
     let ours = label.recovery_claim.as_ref().map(|mark| &mark.claim.token);
     let names_us = |claim_details: &RecoveryClaim| {
@@ -208,8 +216,8 @@ pub(crate) fn claim_for_us(
             && claim_details.survivors.get(&peer) == Some(&settings.task)
             && Some(&claim_details.claim.token) != ours
     };
-    if seen.store.known().is_some() {
-        let (number, open) = our_store(settings, seen, label)?.undecided()?;
+    if observation.store.known().is_some() {
+        let (number, open) = our_store(settings, observation, label)?.open_claim()?;
         if open.claim.mode != ClaimMode::QuorumRecovery {
             return None;
         }
@@ -223,10 +231,10 @@ pub(crate) fn claim_for_us(
         };
         return names_us(&claim_details).then(|| (open.claim.task.clone(), claim_details));
     }
-    reports_by_address(seen)
+    reports_by_address(observation)
         .filter(|(_, report)| report.service == settings.service)
         .find_map(|(_, report)| {
-            let claim_details = report.details.recovery.claims.as_ref()?;
+            let claim_details = report.details.recovery.open_claim.as_ref()?;
             names_us(claim_details).then(|| (report.task.clone(), claim_details.clone()))
         })
 }
@@ -247,10 +255,10 @@ pub(crate) fn recovery_alarm<'a>(
 /// Returns the store if its highest formed generation is the one to recover.
 fn decided_store<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     label: &DataLabel,
 ) -> Result<&'a Store, Obstacle> {
-    let store = match &seen.store {
+    let store = match &observation.store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => return Err(format!("the store cannot be read: {why}").into()),
     };
@@ -258,7 +266,7 @@ fn decided_store<'a>(
         .identity
         .as_ref()
         .is_some_and(|identity| identity.store_id == label.store_id);
-    if !named || may_found::foreign_store(settings, store).is_some() {
+    if !named || may_bootstrap::foreign_store(settings, store).is_some() {
         return Err("the store does not belong to this cluster".into());
     }
     let upon = label
@@ -266,7 +274,9 @@ fn decided_store<'a>(
         .as_ref()
         .map_or(&label.generation, |mark| &mark.previous);
     match store.formed().map(|formed| &formed.generation) {
-        Some(formed) if formed == upon || generation_to_rejoin(settings, seen, label).is_some() => {
+        Some(formed)
+            if formed == upon || generation_to_rejoin(settings, observation, label).is_some() =>
+        {
             Ok(store)
         }
         Some(formed) => Err(format!("the highest formed generation is {formed}").into()),
@@ -282,10 +292,11 @@ fn no_survivor_commits(
 ) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
         let task = &report.task;
-        if report.details.ending {
+        if report.details.is_stopping {
             return Err(format!("task {task} is shutting down").into());
         }
-        let waits = report.state == NodeState::HoldsData && !view.is_inside(*peer, report);
+        let waits =
+            report.state == NodeState::HoldsData && !view.has_joined_generation(*peer, report);
         if !report.details.quorum_lost && !waits && !is_stopped(report) {
             return Err(format!("task {task} does not report a quorum loss").into());
         }
@@ -298,12 +309,12 @@ fn no_survivor_commits(
 /// restart.
 fn most_advanced(
     settings: &Settings,
-    memory: &TaskMemory,
+    memory: &MembershipState,
     view: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
 ) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
-        if view.is_inside(*peer, report) && !report.details.quorum_lost {
+        if view.has_joined_generation(*peer, report) && !report.details.quorum_lost {
             return Err(format!(
                 "task {} has stopped Qdrant without reporting a quorum loss",
                 report.task
@@ -311,19 +322,22 @@ fn most_advanced(
             .into());
         }
     }
-    let before = view.before_us(survivors);
+    let before = view.with_higher_priority(survivors);
     let Some(first) = before.first() else {
         return Ok(());
     };
-    if memory.deferred >= settings.loss_timeout {
+    if memory.others_cannot_claim_for >= settings.loss_timeout {
         return Ok(());
     }
     let task = &first.task;
     Err(Obstacle::from(
-        match (&first.details.recovery.cannot_claim, first.details.commit) {
+        match (
+            &first.details.recovery.cannot_claim,
+            first.details.commit_index,
+        ) {
             (Some(why), _) => format!(
                 "task {task} should claim first but cannot ({why}); waited for {:.0} s",
-                memory.deferred.as_secs_f64()
+                memory.others_cannot_claim_for.as_secs_f64()
             ),
             (None, None) => format!("task {task} does not report its commit index"),
             (None, Some(_)) => format!("task {task} is ahead of this task and claims first"),
@@ -331,26 +345,28 @@ fn most_advanced(
     ))
 }
 
-fn missing_peers_timed_out(settings: &Settings, memory: &TaskMemory) -> Result<(), Obstacle> {
-    if memory.majority.complete(settings) {
+fn missing_peers_timed_out(settings: &Settings, memory: &MembershipState) -> Result<(), Obstacle> {
+    if memory.majority_unreachable.complete(settings) {
         return Ok(());
     }
-    let lasted = memory.majority.lasted().as_secs_f64();
-    Err(Obstacle::from(match memory.majority.hindrance() {
-        Some(what) => format!("the missing peers may still be alive: {what}"),
-        None => format!("the missing peers have been unreachable for only {lasted:.0} s"),
-    }))
+    let lasted = memory.majority_unreachable.lasted().as_secs_f64();
+    Err(Obstacle::from(
+        match memory.majority_unreachable.reset_reason() {
+            Some(what) => format!("the missing peers may still be alive: {what}"),
+            None => format!("the missing peers have been unreachable for only {lasted:.0} s"),
+        },
+    ))
 }
 
 /// Abandons another task's claim whose lease has expired (R5). Used by tasks that hold data.
 pub(crate) fn abandon_expired(
     settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
+    memory: &MembershipState,
+    observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let store = our_store(settings, seen, label)?;
-    let (number, open) = store.undecided()?;
+    let store = our_store(settings, observation, label)?;
+    let (number, open) = store.open_claim()?;
     if !memory.claim.expired(settings) {
         return None;
     }
@@ -358,7 +374,7 @@ pub(crate) fn abandon_expired(
         "the claim's lease has not been renewed for {} s",
         settings.claim_timeout.as_secs_f64()
     );
-    let reason = Reason::FounderSilent(open.claim.task.clone(), number);
+    let reason = Reason::BootstrapperUnreachable(open.claim.task.clone(), number);
     let action = Action::Abandon { number, why };
     Some(Decision::act(Phase::Member, action, reason))
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::membership::evidence;
 use crate::membership::quorum_recovery::survivors::{SurvivorView, generation_to_rejoin};
-use crate::membership::silence::{SilenceEvidence, SilenceSubject};
+use crate::membership::unreachable_timer::{LivenessEvidence, WatchedNodes};
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
@@ -17,42 +17,50 @@ use crate::settings::Settings;
 
 /// Whether to run the loss timer for missing peers: Raft is not committing, or this task has claimed a quorum recovery
 /// or is waiting to rejoin after one.
-pub(crate) fn is_quorum_in_doubt(
+pub(crate) fn is_quorum_loss_suspected(
     settings: &Settings,
     no_commit: Duration,
-    seen: &Observation,
+    observation: &Observation,
 ) -> bool {
     no_commit > Duration::ZERO
-        || seen.disk.label.as_ref().is_some_and(|label| {
-            label.recovery_claim.is_some() || generation_to_rejoin(settings, seen, label).is_some()
+        || observation.disk.label.as_ref().is_some_and(|label| {
+            label.recovery_claim.is_some()
+                || generation_to_rejoin(settings, observation, label).is_some()
         })
 }
 
 /// Whether some survivors rank above this task and all of them report that they cannot claim the next generation.
-pub(crate) fn all_before_us_cannot(settings: &Settings, seen: &Observation) -> bool {
-    let Ok(view) = SurvivorView::of(settings, seen) else {
+pub(crate) fn no_higher_priority_peer_can_claim(
+    settings: &Settings,
+    observation: &Observation,
+) -> bool {
+    let Ok(view) = SurvivorView::of(settings, observation) else {
         return false;
     };
-    let survivors = view.survivors(settings, seen);
-    let before = view.before_us(&survivors);
+    let survivors = view.survivors(settings, observation);
+    let before = view.with_higher_priority(&survivors);
     let cannot = |report: &&NodeReport| report.details.recovery.cannot_claim.is_some();
     !before.is_empty() && before.iter().all(cannot)
 }
 
 /// Collects the signs of life from the missing peers in this iteration.
-pub(crate) fn silence_of_missing(
+pub(crate) fn evidence_about_missing_peers(
     settings: &Settings,
-    seen: &Observation,
-) -> Result<SilenceEvidence, Obstacle> {
-    let view = SurvivorView::of(settings, seen)?;
-    let Observed::Known(store) = &seen.store else {
+    observation: &Observation,
+) -> Result<LivenessEvidence, Obstacle> {
+    let view = SurvivorView::of(settings, observation)?;
+    let Observed::Known(store) = &observation.store else {
         return Err("the store cannot be read".into());
     };
-    let survivors = view.survivors(settings, seen);
+    let survivors = view.survivors(settings, observation);
     let alive: BTreeSet<&TaskId> = survivors
         .values()
         .map(|report| &report.task)
-        .chain(view.named.into_iter().flat_map(BTreeMap::values))
+        .chain(
+            view.claimed_survivors
+                .into_iter()
+                .flat_map(BTreeMap::values),
+        )
         .collect();
     let heartbeats = store
         .members
@@ -61,14 +69,14 @@ pub(crate) fn silence_of_missing(
         .filter(|(_, member)| !yields_to_survivors(member.state, member.generation.as_ref(), &view))
         .map(|(task, member)| (task.clone(), member.heartbeat))
         .collect();
-    Ok(SilenceEvidence {
-        subject: SilenceSubject {
+    Ok(LivenessEvidence {
+        watched: WatchedNodes {
             generation: Some(view.generation.clone()),
             missing: view.missing(&survivors),
         },
         heartbeats,
         own_heartbeat_seen: store.own_heartbeat_seen,
-        sign_of_life: find_sign_of_life(settings, seen, store, &view),
+        sign_of_life: find_sign_of_life(settings, observation, store, &view),
     })
 }
 
@@ -78,30 +86,30 @@ fn yields_to_survivors(
     task_generation: Option<&GenerationId>,
     view: &SurvivorView<'_>,
 ) -> bool {
-    evidence::yields(state, false, task_generation, Some(view.generation))
+    evidence::permits_claim(state, false, task_generation, Some(view.generation))
 }
 
 /// Describes a possibly live task that is neither a survivor nor empty, if there is one.
 fn find_sign_of_life(
     settings: &Settings,
-    seen: &Observation,
+    observation: &Observation,
     store: &Store,
     view: &SurvivorView<'_>,
 ) -> Option<String> {
-    let listed = match &seen.dns {
+    let listed = match &observation.dns {
         Dns::NotConfigured => None,
         Dns::Failed(why) => return Some(format!("DNS: {why}")),
-        Dns::Arrived(addresses) => Some(addresses),
+        Dns::Resolved(addresses) => Some(addresses),
     };
     let named: BTreeSet<IpAddr> = view
-        .named
+        .claimed_survivors
         .into_iter()
         .flat_map(BTreeMap::values)
         .filter_map(|task| Some(store.members.get(task)?.address))
         .collect();
     let hinders = |address: &IpAddr| {
         let in_dns = listed.is_some_and(|listed| listed.contains(address));
-        match seen.peers.get(address) {
+        match observation.peers.get(address) {
             // A survivor that died after the claim may stay in DNS for a while, and must not block the recovery.
             None | Some(Probe::Unreachable) => (in_dns && !named.contains(address))
                 .then(|| format!("{address} is listed in DNS but unreachable")),
@@ -115,7 +123,7 @@ fn find_sign_of_life(
                 let named = |named: &BTreeMap<PeerId, TaskId>| {
                     report.peer_id.is_some_and(|peer| named.contains_key(&peer))
                 };
-                let back = view.named.is_some_and(|n| !named(n));
+                let back = view.claimed_survivors.is_some_and(|n| !named(n));
                 back.then(|| format!("{address}: task {} has come back", report.task))
             }
             Some(Probe::Task { report, .. }) => {
@@ -127,7 +135,7 @@ fn find_sign_of_life(
     listed
         .into_iter()
         .flatten()
-        .chain(seen.peers.keys())
+        .chain(observation.peers.keys())
         .filter(|address| **address != settings.address)
         .find_map(hinders)
 }

@@ -12,32 +12,34 @@ use crate::destruction::has_rejoined;
 use crate::ids::{PeerId, TaskId};
 use crate::membership::evidence::{is_survivor, node_reports};
 use crate::membership::fence::fence;
-use crate::membership::memory::{TaskMemory, count};
+use crate::membership::memory::{MembershipState, count};
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::may_claim;
-use crate::observation::{Child, Observation};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinMark};
+use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, PendingRejoin};
 use crate::settings::Settings;
 
 /// Decides the next action of a survivor still in the previous generation: stop Qdrant, then wait its turn to rejoin.
 pub(crate) fn rejoin(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
     // A consensus failure in the old generation does not carry over to the new one.
-    memory.verdict = None;
+    memory.must_not_run = None;
     memory.consensus_stops = 0;
-    let decision = match &seen.child {
-        Child::Running(_) => Decision::act(
+    let decision = match &observation.qdrant_process {
+        QdrantProcess::Running(_) => Decision::act(
             Phase::RecoveringQuorum,
-            Action::Kill,
+            Action::KillQdrant,
             Reason::Superseded(formed.generation.clone()),
         ),
-        Child::Stopped | Child::Backoff(_) => rejoin_through_member(settings, memory, seen, formed),
+        QdrantProcess::Stopped | QdrantProcess::Backoff(_) => {
+            rejoin_through_member(settings, memory, observation, formed)
+        }
     };
     decision.state(NodeState::HoldsData)
 }
@@ -45,42 +47,42 @@ pub(crate) fn rejoin(
 /// Decides the next action of a survivor that has started to rejoin the new generation with its data.
 pub(crate) fn decide(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     label: &DataLabel,
-    mark: &RejoinMark,
+    mark: &PendingRejoin,
 ) -> Decision {
     let wait = |reason| Decision::wait(Phase::RecoveringQuorum, reason);
     let Some(formed) = label.formed(&settings.service, false) else {
-        return wait(Reason::NobodyOfNextGeneration(label.generation.clone()))
+        return wait(Reason::NextGenerationUnreachable(label.generation.clone()))
             .state(NodeState::HoldsData);
     };
-    if !is_survivor(&formed, seen) {
+    if !is_survivor(&formed, observation) {
         // Fence instead of retrying, because every attempt would fail the same way.
         let what = format!(
             "generation {} does not list the peer on this disk as a survivor",
             formed.generation
         );
-        return fence(seen, Alarm::BrokenChain(what));
+        return fence(observation, Alarm::BrokenChain(what));
     }
-    if let Some(decision) = own_removal::stop_rejoining_peer(settings, memory, seen, label) {
+    if let Some(decision) = own_removal::stop_rejoining_peer(settings, memory, observation, label) {
         return decision;
     }
-    let claimed = may_claim::claim_for_us(settings, seen, label).is_some();
-    let mut decision = match &seen.child {
+    let claimed = may_claim::claim_for_us(settings, observation, label).is_some();
+    let mut decision = match &observation.qdrant_process {
         // Qdrant is trying to join a generation that the survivors are already replacing.
-        Child::Running(Observed::Unknown(_)) if claimed => Decision::act(
+        QdrantProcess::Running(Observed::Unknown(_)) if claimed => Decision::act(
             Phase::RecoveringQuorum,
-            Action::Kill,
+            Action::KillQdrant,
             Reason::QdrantStarting,
         ),
         // The cluster metadata arrives with the Raft snapshot, so the new identity proves that the peer has joined.
-        Child::Running(Observed::Known(qdrant))
+        QdrantProcess::Running(Observed::Known(qdrant))
             if qdrant.is_voter
                 && matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity))
                     if cluster_identity.generation == label.generation) =>
         {
-            match settled(settings, memory, seen, &formed) {
+            match settled(settings, memory, observation, &formed) {
                 Some(settled) => {
                     let action = Action::FinishRejoin { formed, settled };
                     Decision::act(Phase::RecoveringQuorum, action, Reason::InCluster)
@@ -88,21 +90,23 @@ pub(crate) fn decide(
                 None => wait(Reason::InCluster),
             }
         }
-        Child::Running(Observed::Known(_)) => wait(Reason::Learner),
-        Child::Running(Observed::Unknown(_)) => wait(Reason::QdrantStarting),
-        Child::Stopped if has_rejoined(&seen.disk, &formed.generation, mark) => Decision::act(
-            Phase::RecoveringQuorum,
-            Action::StartMember,
-            Reason::QdrantStopped,
-        ),
-        Child::Backoff(why) => wait(Reason::Resting(why.clone())),
-        Child::Stopped => rejoin_through_member(settings, memory, seen, &formed),
+        QdrantProcess::Running(Observed::Known(_)) => wait(Reason::Learner),
+        QdrantProcess::Running(Observed::Unknown(_)) => wait(Reason::QdrantStarting),
+        QdrantProcess::Stopped if has_rejoined(&observation.disk, &formed.generation, mark) => {
+            Decision::act(
+                Phase::RecoveringQuorum,
+                Action::StartMember,
+                Reason::QdrantStopped,
+            )
+        }
+        QdrantProcess::Backoff(why) => wait(Reason::BackingOff(why.clone())),
+        QdrantProcess::Stopped => rejoin_through_member(settings, memory, observation, &formed),
     };
     let why = "the Raft state on this disk was reset in order to rejoin".to_owned();
-    if memory.adrift >= settings.loss_timeout
+    if memory.not_a_member_for >= settings.loss_timeout
         && matches!(
             decision.reason,
-            Reason::NobodyOfNextGeneration(_) | Reason::NobodyLeads
+            Reason::NextGenerationUnreachable(_) | Reason::NoLeader
         )
     {
         let (generation, why) = (label.generation.clone(), why.clone());
@@ -120,22 +124,22 @@ pub(crate) fn decide(
 /// other. Their replicas must also have every write that the local ones have.
 fn settled(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Option<BTreeSet<PeerId>> {
-    let us = seen.disk.peer_id?;
-    let now: BTreeSet<PeerId> = node_reports(seen)
-        .filter(|report| is_member(settings, report, formed) && !report.details.ending)
+    let us = observation.disk.peer_id?;
+    let now: BTreeSet<PeerId> = node_reports(observation)
+        .filter(|report| is_member(settings, report, formed) && !report.details.is_stopping)
         .filter_map(|report| report.peer_id)
         .filter(|peer| newer(formed, *peer, us))
         .collect();
     let stable_for = settings.heartbeat * 2;
-    let lasted = match memory.settled.as_ref() {
-        Some((before, lasted)) if *before == now => count(*lasted, memory.step, stable_for),
+    let lasted = match memory.stable_members.as_ref() {
+        Some((before, lasted)) if *before == now => count(*lasted, memory.timer_step, stable_for),
         _ => Duration::ZERO,
     };
-    memory.settled = Some((now.clone(), lasted));
+    memory.stable_members = Some((now.clone(), lasted));
     (lasted >= stable_for).then_some(now)
 }
 
@@ -148,42 +152,48 @@ fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity)
 /// Whether `peer` stopped later than `us`, and so has every write that `us` has. If both have stale data, neither is
 /// known to be newer.
 fn newer(formed: &ClusterIdentity, peer: PeerId, us: PeerId) -> bool {
-    let behind = |peer| formed.behind.contains(&peer);
+    let behind = |peer| formed.stale_peers.contains(&peer);
     match (behind(peer), behind(us)) {
         (true, _) => false,
         (false, true) => true,
-        (false, false) => peer == formed.founder || peer < us || !formed.survivors.contains(&peer),
+        (false, false) => {
+            peer == formed.bootstrapper || peer < us || !formed.survivors.contains(&peer)
+        }
     }
 }
 
 fn rejoin_through_member(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if let Child::Backoff(why) = &seen.child
-        && seen.disk.label.as_ref().is_some_and(|s| s.rejoin.is_some())
+    if let QdrantProcess::Backoff(why) = &observation.qdrant_process
+        && observation
+            .disk
+            .label
+            .as_ref()
+            .is_some_and(|s| s.rejoin.is_some())
     {
-        return Decision::wait(Phase::RecoveringQuorum, Reason::Resting(why.clone()));
+        return Decision::wait(Phase::RecoveringQuorum, Reason::BackingOff(why.clone()));
     }
-    if let Some(decision) = wait_for_other_claim(settings, seen) {
+    if let Some(decision) = wait_for_other_claim(settings, observation) {
         return decision;
     }
-    if let Some(task) = survivor_before_us(settings, memory, seen, formed) {
+    if let Some(task) = survivor_before_us(settings, memory, observation, formed) {
         return Decision::wait(Phase::RecoveringQuorum, Reason::SurvivorsFirst(task));
     }
-    match newcomer::join_target(settings, seen, Some(&formed.generation)) {
+    match newcomer::join_target(settings, observation, Some(&formed.generation)) {
         JoinTarget::Conflict(alarm) => {
             Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
         }
-        JoinTarget::Nobody => Decision::wait(
+        JoinTarget::NoMember => Decision::wait(
             Phase::RecoveringQuorum,
-            Reason::NobodyOfNextGeneration(formed.generation.clone()),
+            Reason::NextGenerationUnreachable(formed.generation.clone()),
         ),
         JoinTarget::Join(confirmed) => {
-            match newcomer::member_to_join(memory, settings, seen, confirmed) {
-                None => Decision::wait(Phase::RecoveringQuorum, Reason::NobodyLeads),
+            match newcomer::member_to_join(memory, settings, observation, confirmed) {
+                None => Decision::wait(Phase::RecoveringQuorum, Reason::NoLeader),
                 Some((via, uri, formed)) => {
                     let action = Action::StartRejoin { formed, via, uri };
                     Decision::act(Phase::RecoveringQuorum, action, Reason::JoinThrough(via))
@@ -194,12 +204,12 @@ fn rejoin_through_member(
 }
 
 /// Waits if another survivor has claimed the following generation and lists this peer in it.
-fn wait_for_other_claim(settings: &Settings, seen: &Observation) -> Option<Decision> {
-    let label = seen.disk.label.as_ref()?;
-    let (task, claim_details) = may_claim::claim_for_us(settings, seen, label)?;
+fn wait_for_other_claim(settings: &Settings, observation: &Observation) -> Option<Decision> {
+    let label = observation.disk.label.as_ref()?;
+    let (task, claim_details) = may_claim::claim_for_us(settings, observation, label)?;
     let reason = Reason::StoppedForClaim(task, claim_details.claim.number);
     let mut decision = Decision::wait(Phase::RecoveringQuorum, reason);
-    decision.recovery.rests_for = Some(claim_details.claim.token);
+    decision.recovery.stopped_for_claim = Some(claim_details.claim.token);
     Some(decision)
 }
 
@@ -208,24 +218,30 @@ fn wait_for_other_claim(settings: &Settings, seen: &Observation) -> Option<Decis
 /// come first. The wait is limited to the loss timeout.
 fn survivor_before_us(
     settings: &Settings,
-    memory: &mut TaskMemory,
-    seen: &Observation,
+    memory: &mut MembershipState,
+    observation: &Observation,
     formed: &ClusterIdentity,
 ) -> Option<TaskId> {
-    let us = seen.disk.peer_id?;
-    let turn = |peer: PeerId| (formed.behind.contains(&peer), peer);
-    let before = node_reports(seen).find(|report| {
+    let us = observation.disk.peer_id?;
+    let turn = |peer: PeerId| (formed.stale_peers.contains(&peer), peer);
+    let before = node_reports(observation).find(|report| {
         report.service == settings.service
             && report.state == NodeState::HoldsData
             && report.peer_id.is_some_and(|peer| {
-                peer != formed.founder && formed.survivors.contains(&peer) && turn(peer) < turn(us)
+                peer != formed.bootstrapper
+                    && formed.survivors.contains(&peer)
+                    && turn(peer) < turn(us)
             })
     });
-    memory.queued = match before {
-        Some(_) => count(memory.queued, memory.step, settings.loss_timeout),
+    memory.rejoin_queued_for = match before {
+        Some(_) => count(
+            memory.rejoin_queued_for,
+            memory.timer_step,
+            settings.loss_timeout,
+        ),
         None => Duration::ZERO,
     };
     before
-        .filter(|_| memory.queued < settings.loss_timeout)
+        .filter(|_| memory.rejoin_queued_for < settings.loss_timeout)
         .map(|report| report.task.clone())
 }

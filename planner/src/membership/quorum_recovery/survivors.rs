@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::membership::evidence::{self, our_store};
-use crate::observation::{Child, Observation, Probe};
+use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
-use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeState, Stage};
+use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, OwnRecoveryClaim, Stage};
 use crate::settings::Settings;
 
 /// This task's view of the generation that lost its quorum: its peers, voters and commit index. The view normally comes
@@ -19,18 +19,18 @@ pub(crate) struct SurvivorView<'a> {
     pub(crate) generation: &'a GenerationId,
     pub(crate) peer: PeerId,
     /// All peers of the generation, including this one.
-    pub(crate) listed: BTreeSet<PeerId>,
+    pub(crate) all_peers: BTreeSet<PeerId>,
     /// The subset of `listed` that are voters.
     pub(crate) voters: BTreeSet<PeerId>,
-    pub(crate) commit: u64,
+    pub(crate) commit_index: u64,
     /// The survivors listed in this task's open claim. They are known to have no quorum and need not stay reachable.
-    pub(crate) named: Option<&'a BTreeMap<PeerId, TaskId>>,
+    pub(crate) claimed_survivors: Option<&'a BTreeMap<PeerId, TaskId>>,
     /// Whether this peer could still vote in the generation.
-    pub(crate) votes: bool,
+    pub(crate) can_vote: bool,
     /// Whether this peer's Raft state was reset for a claim.
-    pub(crate) begun: bool,
+    pub(crate) raft_was_reset: bool,
     /// Whether this peer has joined the generation, as opposed to only being listed as one of its survivors.
-    pub(crate) inside: bool,
+    pub(crate) has_joined: bool,
     /// The peers that carried their data into the generation, or were expected to.
     inherited: BTreeSet<PeerId>,
 }
@@ -41,88 +41,100 @@ pub(crate) struct SurvivorView<'a> {
 type Rank = (bool, Option<u64>, bool, Reverse<PeerId>);
 
 impl<'a> SurvivorView<'a> {
-    pub(crate) fn of(settings: &Settings, seen: &'a Observation) -> Result<Self, Obstacle> {
+    pub(crate) fn of(settings: &Settings, observation: &'a Observation) -> Result<Self, Obstacle> {
         let member = |label: &&DataLabel| label.stage == Stage::Member;
-        let (Some(label), Some(peer)) =
-            (seen.disk.label.as_ref().filter(member), seen.disk.peer_id)
-        else {
+        let (Some(label), Some(peer)) = (
+            observation.disk.label.as_ref().filter(member),
+            observation.disk.peer_id,
+        ) else {
             return Err("this task is not a member".into());
         };
-        if let Some(formed) = generation_to_rejoin(settings, seen, label) {
-            return Self::outside(seen, label, peer, formed);
+        if let Some(formed) = generation_to_rejoin(settings, observation, label) {
+            return Self::outside(observation, label, peer, formed);
         }
         if let Some(mark) = &label.recovery_claim {
-            return Ok(Self::marked(seen, label, peer, mark));
+            return Ok(Self::marked(observation, label, peer, mark));
         }
-        match &seen.child {
-            Child::Running(Observed::Known(qdrant)) if qdrant.peers.contains(&peer) => {
-                let voters = seen.disk.voters.intersection(&qdrant.peers);
+        match &observation.qdrant_process {
+            QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.peers.contains(&peer) => {
+                let voters = observation.disk.voters.intersection(&qdrant.peers);
                 let voters: BTreeSet<PeerId> = voters.copied().collect();
                 Ok(Self {
                     generation: &label.generation,
                     peer,
-                    listed: qdrant.peers.clone(),
+                    all_peers: qdrant.peers.clone(),
                     // Unless the voters on disk include this peer, assume that all peers vote.
                     voters: match voters.contains(&peer) {
                         true => voters,
                         false => qdrant.peers.clone(),
                     },
-                    commit: qdrant.commit,
-                    named: None,
-                    votes: true,
-                    begun: false,
-                    inside: true,
+                    commit_index: qdrant.commit_index,
+                    claimed_survivors: None,
+                    can_vote: true,
+                    raft_was_reset: false,
+                    has_joined: true,
                     inherited: label.survivors.clone(),
                 })
             }
-            _ if seen.disk.has_moved(settings.address) => Self::moved(seen, label, peer),
+            _ if observation.disk.has_moved(settings.address) => {
+                Self::moved(observation, label, peer)
+            }
             _ => Err("the local Qdrant does not report its peers".into()),
         }
     }
 
     /// Builds the view from the Raft state on disk, because Qdrant cannot start at a new address without a quorum.
-    fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, Obstacle> {
-        let disk = &seen.disk;
+    fn moved(
+        observation: &Observation,
+        label: &'a DataLabel,
+        peer: PeerId,
+    ) -> Result<Self, Obstacle> {
+        let disk = &observation.disk;
         if let Some(damage) = &disk.raft_damage {
             return Err(damage.clone().into());
         }
         Ok(Self {
             generation: &label.generation,
             peer,
-            listed: disk.voters.iter().copied().chain([peer]).collect(),
+            all_peers: disk.voters.iter().copied().chain([peer]).collect(),
             voters: disk.voters.clone(),
-            commit: disk
-                .commit
+            commit_index: disk
+                .commit_index
                 .ok_or("no Raft commit index was found on this disk")?,
-            named: None,
-            votes: false,
-            begun: false,
-            inside: true,
+            claimed_survivors: None,
+            can_vote: false,
+            raft_was_reset: false,
+            has_joined: true,
             inherited: label.survivors.clone(),
         })
     }
 
     /// Builds the view from this task's own claim, whether it is open or has failed.
-    fn marked(seen: &Observation, label: &'a DataLabel, peer: PeerId, mark: &'a ClaimMark) -> Self {
-        let open = seen.store.known().is_none_or(|store| {
+    fn marked(
+        observation: &Observation,
+        label: &'a DataLabel,
+        peer: PeerId,
+        mark: &'a OwnRecoveryClaim,
+    ) -> Self {
+        let open = observation.store.known().is_none_or(|store| {
             let stored = store.generations.get(&mark.claim.number);
             stored.is_none_or(|stored| {
                 stored.claim.token == mark.claim.token && stored.outcome.is_none()
             })
         });
         let survivors = || mark.survivors.keys().copied();
-        let listed: BTreeSet<PeerId> = survivors().chain(mark.missing.iter().copied()).collect();
-        let inside = label.generation == mark.previous;
+        let all_peers: BTreeSet<PeerId> = survivors().chain(mark.missing.iter().copied()).collect();
+        let has_joined = label.generation == mark.previous;
         Self {
             generation: &mark.previous,
             peer,
-            voters: listed.clone(),
-            listed,
-            commit: mark.commit,
-            named: open.then_some(&mark.survivors),
-            votes: !mark.begun && inside,
-            begun: mark.begun,
-            inside,
+            voters: all_peers.clone(),
+            all_peers,
+            commit_index: mark.commit_index,
+            claimed_survivors: open.then_some(&mark.survivors),
+            can_vote: !mark.raft_was_reset && has_joined,
+            raft_was_reset: mark.raft_was_reset,
+            has_joined,
             inherited: survivors().collect(),
         }
     }
@@ -130,26 +142,28 @@ impl<'a> SurvivorView<'a> {
     /// Builds the view of a listed survivor that has not joined the generation yet. A peer that has attempted to rejoin
     /// does not qualify, because its reset Raft state cannot start a new generation.
     fn outside(
-        seen: &Observation,
+        observation: &Observation,
         label: &DataLabel,
         peer: PeerId,
         formed: &'a ClusterIdentity,
     ) -> Result<Self, Obstacle> {
-        if matches!(seen.child, Child::Running(_)) {
+        if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
             return Err("the local Qdrant is still running in the previous generation".into());
         }
         let mark = label.recovery_claim.as_ref();
-        let commit = mark.map(|mark| mark.commit).or(seen.disk.commit);
+        let commit = mark
+            .map(|mark| mark.commit_index)
+            .or(observation.disk.commit_index);
         Ok(Self {
             generation: &formed.generation,
             peer,
-            listed: formed.survivors.clone(),
+            all_peers: formed.survivors.clone(),
             voters: formed.survivors.clone(),
-            commit: commit.ok_or("no Raft commit index was found on this disk")?,
-            named: None,
-            votes: false,
-            begun: mark.is_some_and(|mark| mark.begun),
-            inside: false,
+            commit_index: commit.ok_or("no Raft commit index was found on this disk")?,
+            claimed_survivors: None,
+            can_vote: false,
+            raft_was_reset: mark.is_some_and(|mark| mark.raft_was_reset),
+            has_joined: false,
             inherited: formed.survivors.clone(),
         })
     }
@@ -161,7 +175,7 @@ impl<'a> SurvivorView<'a> {
             return false;
         };
         let same = task_generation == self.generation
-            && self.listed.contains(&peer)
+            && self.all_peers.contains(&peer)
             && matches!(report.state, NodeState::Member | NodeState::HoldsData);
         let is_inherited = task_generation.number <= self.generation.number
             && self.inherited.contains(&peer)
@@ -172,63 +186,64 @@ impl<'a> SurvivorView<'a> {
     pub(crate) fn survivors<'s>(
         &self,
         settings: &Settings,
-        seen: &'s Observation,
+        observation: &'s Observation,
     ) -> BTreeMap<PeerId, &'s NodeReport> {
-        reports_by_address(seen)
+        reports_by_address(observation)
             .filter(|(_, report)| self.is_survivor(settings, report))
             .filter_map(|(_, report)| Some((report.peer_id?, report)))
             .collect()
     }
 
     pub(crate) fn missing(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> BTreeSet<PeerId> {
-        let dead = |peer: &&PeerId| match self.named {
+        let dead = |peer: &&PeerId| match self.claimed_survivors {
             Some(named) => !named.contains_key(*peer),
             None => **peer != self.peer && !survivors.contains_key(*peer),
         };
-        self.listed.iter().filter(dead).copied().collect()
+        self.all_peers.iter().filter(dead).copied().collect()
     }
 
     /// Counts the reachable survivors that could vote, including this one. A stopped Qdrant counts, because it may
     /// restart and restore the quorum.
-    pub(crate) fn voices(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> usize {
+    pub(crate) fn reachable_voters(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> usize {
         let votes = |(peer, report): &(&PeerId, &&NodeReport)| {
             self.voters.contains(*peer)
-                && !report.details.recovery.begun
+                && !report.details.recovery.raft_was_reset
                 && !report.details.recovery.cannot_vote
                 && report.generation.as_ref() == Some(self.generation)
-                && (self.inside || report.state == NodeState::Member)
+                && (self.has_joined || report.state == NodeState::Member)
         };
-        usize::from(self.votes) + survivors.iter().filter(votes).count()
+        usize::from(self.can_vote) + survivors.iter().filter(votes).count()
     }
 
     /// Whether the survivor has joined the generation, as opposed to only being listed as one of its survivors.
-    pub(crate) fn is_inside(&self, peer: PeerId, report: &NodeReport) -> bool {
+    pub(crate) fn has_joined_generation(&self, peer: PeerId, report: &NodeReport) -> bool {
         report.generation.as_ref() == Some(self.generation)
-            && (report.state == NodeState::Member || (self.inside && self.listed.contains(&peer)))
+            && (report.state == NodeState::Member
+                || (self.has_joined && self.all_peers.contains(&peer)))
     }
 
     fn rank(&self, peer: PeerId, report: &NodeReport) -> Rank {
         (
-            self.is_inside(peer, report),
-            report.details.commit,
-            !report.details.recovery.begun,
+            self.has_joined_generation(peer, report),
+            report.details.commit_index,
+            !report.details.recovery.raft_was_reset,
             Reverse(peer),
         )
     }
 
     /// The survivors that take priority over this task in claiming, including any that report no commit index.
-    pub(crate) fn before_us<'s>(
+    pub(crate) fn with_higher_priority<'s>(
         &self,
         survivors: &BTreeMap<PeerId, &'s NodeReport>,
     ) -> Vec<&'s NodeReport> {
         let ours: Rank = (
-            self.inside,
-            Some(self.commit),
-            !self.begun,
+            self.has_joined,
+            Some(self.commit_index),
+            !self.raft_was_reset,
             Reverse(self.peer),
         );
         let before = |(peer, report): &(&PeerId, &&NodeReport)| {
-            report.details.commit.is_none() || self.rank(**peer, report) > ours
+            report.details.commit_index.is_none() || self.rank(**peer, report) > ours
         };
         let before = survivors.iter().filter(before);
         before.map(|(_, report)| *report).collect()
@@ -236,14 +251,22 @@ impl<'a> SurvivorView<'a> {
 
     /// The survivors whose data may be stale, because an earlier claim reset their Raft state or because they had not
     /// yet joined the generation.
-    pub(crate) fn behind(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> BTreeSet<PeerId> {
-        let is_inside = |(peer, report): (&PeerId, &&NodeReport)| self.is_inside(*peer, report);
-        let any_inside = self.inside || survivors.iter().any(is_inside);
+    pub(crate) fn stale_survivors(
+        &self,
+        survivors: &BTreeMap<PeerId, &NodeReport>,
+    ) -> BTreeSet<PeerId> {
+        let is_inside =
+            |(peer, report): (&PeerId, &&NodeReport)| self.has_joined_generation(*peer, report);
+        let any_inside = self.has_joined || survivors.iter().any(is_inside);
         let is_stale = |begun: bool, inside: bool| begun || (any_inside && !inside);
         let others = survivors.iter().filter_map(|(peer, report)| {
-            is_stale(report.details.recovery.begun, self.is_inside(*peer, report)).then_some(*peer)
+            is_stale(
+                report.details.recovery.raft_was_reset,
+                self.has_joined_generation(*peer, report),
+            )
+            .then_some(*peer)
         });
-        let ours = is_stale(self.begun, self.inside).then_some(self.peer);
+        let ours = is_stale(self.raft_was_reset, self.has_joined).then_some(self.peer);
         others.chain(ours).collect()
     }
 }
@@ -251,23 +274,24 @@ impl<'a> SurvivorView<'a> {
 /// The newer formed generation that lists this peer as a survivor, if the peer has not tried to rejoin it yet.
 pub(crate) fn generation_to_rejoin<'a>(
     settings: &Settings,
-    seen: &'a Observation,
+    observation: &'a Observation,
     label: &DataLabel,
 ) -> Option<&'a ClusterIdentity> {
-    let formed = our_store(settings, seen, label)?.formed()?;
+    let formed = our_store(settings, observation, label)?.formed()?;
     let claimed = label
         .recovery_claim
         .as_ref()
         .is_some_and(|mark| mark.claim == formed.generation || mark.previous == formed.generation);
     let later = formed.generation.number > label.generation.number;
-    (later && !claimed && label.rejoin.is_none() && evidence::is_survivor(formed, seen))
+    (later && !claimed && label.rejoin.is_none() && evidence::is_survivor(formed, observation))
         .then_some(formed)
 }
 
 pub(crate) fn reports_by_address(
-    seen: &Observation,
+    observation: &Observation,
 ) -> impl Iterator<Item = (&IpAddr, &NodeReport)> {
-    seen.peers
+    observation
+        .peers
         .iter()
         .filter_map(|(address, probe)| match probe {
             Probe::Task { report, .. } => Some((address, report.as_ref())),

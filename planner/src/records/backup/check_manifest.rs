@@ -18,21 +18,24 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
     let named = entries
         .iter()
         .map(|entry| (entry.index, &entry.name, entry.description.as_ref()));
-    names(&manifest.scope, named)?;
-    asked(manifest.origin, manifest.asked.as_ref())?;
+    check_names(&manifest.scope, named)?;
+    check_requester(manifest.origin, manifest.requester.as_ref())?;
     let mut files = BTreeSet::new();
     for entry in entries {
-        if manifest.deleted.contains_key(&entry.name) {
+        if manifest.deleted_collections.contains_key(&entry.name) {
             return Err(RecordFault::Deleted(entry.name.clone()));
         }
         for file in &entry.files {
-            let wanted = layout::payload(entry.index, file.shard, file.peer);
+            let wanted = layout::shard_file_path(entry.index, file.shard, file.peer);
             if file.path != wanted {
                 let found = file.path.clone();
-                return Err(RecordFault::Path { found, wanted });
+                return Err(RecordFault::Path {
+                    found,
+                    desired: wanted,
+                });
             }
             if !files.insert(&file.path) {
-                return Err(RecordFault::Twice(wanted));
+                return Err(RecordFault::DuplicateFile(wanted));
             }
             if !storage_matches_format(manifest.format, file.sha256, file.tree) {
                 return Err(RecordFault::WrongStorage(wanted));
@@ -47,15 +50,18 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
 }
 
 /// Checks that a requester is recorded only for a manual backup.
-pub(super) fn asked(origin: BackupOrigin, asked: Option<&Requester>) -> Result<(), RecordFault> {
-    match asked {
-        Some(_) if origin != BackupOrigin::Hand => Err(RecordFault::Asked),
+pub(super) fn check_requester(
+    origin: BackupOrigin,
+    requested: Option<&Requester>,
+) -> Result<(), RecordFault> {
+    match requested {
+        Some(_) if origin != BackupOrigin::Manual => Err(RecordFault::UnexpectedRequester),
         _ => Ok(()),
     }
 }
 
 /// Checks that indexes, names and aliases are unique, and that the collections match the scope.
-pub(super) fn names<'a>(
+pub(super) fn check_names<'a>(
     scope: &BackupScope,
     collections: impl Iterator<
         Item = (
@@ -100,13 +106,13 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
     }
     let missing: BTreeSet<_> = entry.missing.iter().filter_map(|m| m.shard).collect();
     if let Some(both) = present.intersection(&missing).next() {
-        return Err(CollectionFault::ThereAndMissing(*both));
+        return Err(CollectionFault::PresentAndMissing(*both));
     }
     let Some(description) = &entry.description else {
         let nothing = !entry.complete && present.is_empty();
         return nothing.then_some(()).ok_or(CollectionFault::Undescribed);
     };
-    let all = shards(description).ok_or(CollectionFault::Keys)?;
+    let all = check_shards(description).ok_or(CollectionFault::ShardKeysMismatch)?;
     let named = present.union(&missing);
     if let Some(unknown) = named.copied().find(|shard| !all.contains(shard)) {
         return Err(CollectionFault::UnknownShard(unknown));
@@ -117,7 +123,7 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
         .find(|shard| !missing.contains(shard));
     match absent {
         None => Ok(()),
-        Some(shard) if entry.complete => Err(CollectionFault::CompleteWithout(shard)),
+        Some(shard) if entry.complete => Err(CollectionFault::CompleteWithoutShard(shard)),
         // A reason given for the whole collection accounts for all of its shards.
         Some(_) if entry.missing.iter().any(|m| m.shard.is_none()) => Ok(()),
         Some(shard) => Err(CollectionFault::Unaccounted(shard)),
@@ -126,15 +132,16 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
 
 /// The ids of a collection's shards: consecutive from 0, or arbitrary with custom shard keys. `None` if the keys do not
 /// match the shard count.
-pub(crate) fn shards(description: &CollectionDescription) -> Option<BTreeSet<ShardId>> {
+pub(crate) fn check_shards(description: &CollectionDescription) -> Option<BTreeSet<ShardId>> {
     match description.sharding {
         Sharding::Auto => {
             // Reject absurd shard counts, which would take a long time to enumerate.
-            let sane = (1..=1 << 20).contains(&description.shards) && description.keys.is_empty();
+            let sane =
+                (1..=1 << 20).contains(&description.shards) && description.shard_keys.is_empty();
             sane.then(|| (0..description.shards).map(ShardId).collect())
         }
         Sharding::Custom => {
-            let keys: BTreeSet<_> = description.keys.keys().copied().collect();
+            let keys: BTreeSet<_> = description.shard_keys.keys().copied().collect();
             (u32::try_from(keys.len()) == Ok(description.shards)).then_some(keys)
         }
     }

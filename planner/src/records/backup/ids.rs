@@ -12,7 +12,7 @@ use crate::time::{Civil, Utc};
 /// A backup's id: the UTC time for which it was planned, as `YYYYMMDDTHHMMSSZ`. Ids sort chronologically.
 ///
 /// A scheduled backup is named after its scheduled time, however late it started. A manual backup never uses a
-/// scheduled time, so the two cannot collide ([`crate::backup::schedule::Interval::by_hand`]).
+/// scheduled time, so the two cannot collide ([`crate::backup::schedule::Interval::manual_backup_id`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackupId(Utc);
 

@@ -12,7 +12,7 @@ use crate::records::backup::ids::{BackupId, CollectionIndex};
 use crate::time::Utc;
 
 /// The directory in the store that has one subdirectory for each backup. Its name is part of the store format.
-pub const SETS: &str = "sets";
+pub const BACKUPS_FOLDER: &str = "sets";
 /// The file name of a backup's plan. The controller creates it exclusively, before any other file.
 pub const PLAN: &str = "plan.json";
 /// The file name of a backup's manifest. The controller creates it exclusively, after all shards are done.
@@ -28,21 +28,21 @@ pub const VERIFICATIONS: &str = "proofs";
 
 /// The path of a backup's directory in the store.
 pub fn backup_folder(backup: BackupId) -> String {
-    format!("{SETS}/{backup}")
+    format!("{BACKUPS_FOLDER}/{backup}")
 }
 
 /// The path of a shard snapshot, relative to its backup.
-pub fn payload(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
+pub fn shard_file_path(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
     format!("{collection}/s{shard}-{peer}.shard")
 }
 
 /// The path of a shard's result record, relative to its backup.
-pub fn part(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
+pub fn upload_result_path(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
     format!("{PARTS}/{collection}-s{shard}-{peer}.json")
 }
 
 /// The path of a verification record, relative to its backup.
-pub(crate) fn verification(level: VerificationLevel, at: Utc) -> String {
+pub(crate) fn verification_path(level: VerificationLevel, at: Utc) -> String {
     format!("{VERIFICATIONS}/{level}-{}.json", BackupId::at(at))
 }
 
@@ -57,12 +57,12 @@ pub enum BackupEntry {
     Tombstone,
     /// The marker that prevents deletion, [`PIN`].
     Pin,
-    /// A shard snapshot, at the path that [`payload`] builds.
-    Payload(CollectionIndex, ShardId, PeerId),
-    /// The result record of one shard's upload, at the path that [`part`] builds.
-    Part(CollectionIndex, ShardId, PeerId),
+    /// A shard snapshot, at the path that [`shard_file_path`] builds.
+    ShardFile(CollectionIndex, ShardId, PeerId),
+    /// The result record of one shard's upload, at the path that [`upload_result_path`] builds.
+    UploadResult(CollectionIndex, ShardId, PeerId),
     /// The record of a verification with this level and time.
-    Proof(VerificationLevel, Utc),
+    Verification(VerificationLevel, Utc),
 }
 
 impl BackupEntry {
@@ -73,9 +73,11 @@ impl BackupEntry {
             Self::Manifest => MANIFEST.to_owned(),
             Self::Tombstone => TOMBSTONE.to_owned(),
             Self::Pin => PIN.to_owned(),
-            Self::Payload(collection, shard, peer) => payload(collection, shard, peer),
-            Self::Part(collection, shard, peer) => part(collection, shard, peer),
-            Self::Proof(level, at) => verification(level, at),
+            Self::ShardFile(collection, shard, peer) => shard_file_path(collection, shard, peer),
+            Self::UploadResult(collection, shard, peer) => {
+                upload_result_path(collection, shard, peer)
+            }
+            Self::Verification(level, at) => verification_path(level, at),
         }
     }
 
@@ -90,16 +92,16 @@ impl BackupEntry {
                 (PARTS, name) => {
                     let (collection, shard) = name.strip_suffix(".json")?.split_once('-')?;
                     let (shard, peer) = shard_and_peer(shard)?;
-                    Self::Part(index(collection)?, shard, peer)
+                    Self::UploadResult(index(collection)?, shard, peer)
                 }
                 (VERIFICATIONS, name) => {
                     let (level, at) = name.strip_suffix(".json")?.split_once('-')?;
                     let at: BackupId = at.parse().ok()?;
-                    Self::Proof(VerificationLevel::named(level)?, at.time())
+                    Self::Verification(VerificationLevel::named(level)?, at.time())
                 }
                 (collection, name) => {
                     let (shard, peer) = shard_and_peer(name.strip_suffix(".shard")?)?;
-                    Self::Payload(index(collection)?, shard, peer)
+                    Self::ShardFile(index(collection)?, shard, peer)
                 }
             },
         };

@@ -22,13 +22,15 @@ pub struct Missing {
 #[serde(rename_all = "snake_case")]
 pub enum MissingReason {
     /// The collection could not be read. Holds the error message.
-    Unread(String),
+    #[serde(rename = "unread")]
+    Unreadable(String),
     /// The collection was being resharded.
     Resharding,
     /// The collection's shard count, shard keys or parameters changed during the backup.
     Changed,
     /// The shards that Qdrant lists do not match those that the collection should have.
-    Shards,
+    #[serde(rename = "shards")]
+    UnexpectedShards,
     /// The shard has no Active replica on a reachable peer that is staying in the cluster.
     NoSource,
     /// The source peer reported no result.
@@ -53,7 +55,8 @@ pub enum MissingReason {
         state: Option<String>,
     },
     /// The shard's result record does not match the plan.
-    Stray {
+    #[serde(rename = "stray")]
+    ResultContradictsPlan {
         /// The peer that wrote the result record.
         peer: PeerId,
         /// How the record differs from the plan.
@@ -85,10 +88,10 @@ impl fmt::Display for Missing {
 impl fmt::Display for MissingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unread(why) => write!(f, "the collection could not be read: {why}"),
+            Self::Unreadable(why) => write!(f, "the collection could not be read: {why}"),
             Self::Resharding => f.write_str("the collection was being resharded"),
             Self::Changed => f.write_str("the collection was changed during the backup"),
-            Self::Shards => f.write_str("Qdrant did not list the expected shards"),
+            Self::UnexpectedShards => f.write_str("Qdrant did not list the expected shards"),
             Self::NoSource => f.write_str("no available peer had an Active replica"),
             Self::NotDelivered { peer } => write!(f, "peer {peer} did not deliver the snapshot"),
             Self::Failed { peer, why } => {
@@ -105,7 +108,7 @@ impl fmt::Display for MissingReason {
                     None => write!(f, "the replica on peer {peer} was missing {when}"),
                 }
             }
-            Self::Stray { peer, why } => {
+            Self::ResultContradictsPlan { peer, why } => {
                 write!(
                     f,
                     "the shard upload record from peer {peer} was rejected: {why}"

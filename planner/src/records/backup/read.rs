@@ -43,9 +43,9 @@ pub fn read<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Reco
 
 fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, RecordFault> {
     let backup: BackupId = folder.parse().map_err(|_| RecordFault::Folder)?;
-    let entry = BackupEntry::of(path).ok_or(RecordFault::Place)?;
-    if matches!(entry, BackupEntry::Payload(..)) {
-        return Err(RecordFault::Place);
+    let entry = BackupEntry::of(path).ok_or(RecordFault::NotARecordPath)?;
+    if matches!(entry, BackupEntry::ShardFile(..)) {
+        return Err(RecordFault::NotARecordPath);
     }
     let value: Value = serde_json::from_slice(bytes).map_err(|why| match why.is_eof() {
         true => RecordFault::Truncated,
@@ -53,18 +53,24 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
     })?;
     let format = value.get("format").and_then(Value::as_u64);
     match format.ok_or(RecordFault::NoFormat)? {
-        format if format > u64::from(REPOSITORY_FORMAT) => return Err(RecordFault::Newer(format)),
-        0 => return Err(RecordFault::Shape("format 0 does not exist".to_owned())),
+        format if format > u64::from(REPOSITORY_FORMAT) => {
+            return Err(RecordFault::NewerFormat(format));
+        }
+        0 => {
+            return Err(RecordFault::InvalidField(
+                "format 0 does not exist".to_owned(),
+            ));
+        }
         _ => {}
     }
     // Parse the bytes again instead of `value`, so that errors have line numbers and duplicate keys are rejected.
     let record: R =
-        serde_json::from_slice(bytes).map_err(|why| RecordFault::Shape(why.to_string()))?;
+        serde_json::from_slice(bytes).map_err(|why| RecordFault::InvalidField(why.to_string()))?;
     if record.backup() != backup {
         return Err(RecordFault::OtherBackup(record.backup()));
     }
     if record.place() != path {
-        return Err(RecordFault::OtherPlace(record.place()));
+        return Err(RecordFault::WrongLocation(record.place()));
     }
     record.check()?;
     Ok(record)
@@ -100,7 +106,7 @@ record!(
 );
 record!(
     PartRecord,
-    |this| layout::part(this.index, this.shard, this.holder.peer),
+    |this| layout::upload_result_path(this.index, this.shard, this.holder.peer),
     check_plan::check_part
 );
 record!(
@@ -110,7 +116,7 @@ record!(
 );
 record!(
     VerificationRecord,
-    |this| layout::verification(this.level, this.at),
+    |this| layout::verification_path(this.level, this.at),
     no_checks
 );
 record!(Tombstone, |_this| layout::TOMBSTONE.to_owned(), no_checks);

@@ -25,9 +25,8 @@ pub enum RecordFault {
     /// The directory name is not a backup id.
     #[display("the directory name is not a backup ID such as 20260228T091500Z")]
     Folder,
-    /// The path is not that of a backup record.
     #[display("this file is not part of the backup format")]
-    Place,
+    NotARecordPath,
     /// The file has this many bytes, more than any valid record.
     #[display("the file is too large to be a backup record ({_0} bytes)")]
     TooLarge(u64),
@@ -44,16 +43,16 @@ pub enum RecordFault {
     #[display(
         "the backup record has format {_0}, but this version reads only up to format {REPOSITORY_FORMAT}"
     )]
-    Newer(u64),
+    NewerFormat(u64),
     /// A field is missing, unknown, malformed or of the wrong type.
     #[display("the backup record does not match the expected schema: {_0}")]
-    Shape(String),
+    InvalidField(String),
     /// The backup id in the record differs from the name of its directory.
     #[display("the file belongs to backup {_0}")]
     OtherBackup(BackupId),
     /// The record is stored at the wrong path. Holds the path that matches its contents.
     #[display("the backup record should be stored at {_0}")]
-    OtherPlace(String),
+    WrongLocation(String),
     /// The list of collections is empty.
     #[display("the backup lists no collections")]
     Empty,
@@ -65,7 +64,7 @@ pub enum RecordFault {
     Scope,
     /// The record names a requester, but the backup is not manual.
     #[display("the backup names a requester but is not a manual backup")]
-    Asked,
+    UnexpectedRequester,
     /// Two collections share this directory.
     #[display("two collections share the directory {_0}")]
     SameIndex(CollectionIndex),
@@ -79,16 +78,16 @@ pub enum RecordFault {
     #[display("collection {_0} is listed as both present and deleted")]
     Deleted(CollectionName),
     /// A file's path differs from the one that the backup's directory structure requires.
-    #[display("the backup lists the file `{found}`, but the path must be {wanted}")]
+    #[display("the backup lists the file `{found}`, but the path must be {desired}")]
     Path {
         /// The path in the record.
         found: String,
         /// The expected path.
-        wanted: String,
+        desired: String,
     },
     /// A file is listed more than once.
     #[display("the backup lists the file `{_0}` twice")]
-    Twice(String),
+    DuplicateFile(String),
     /// A file has a size of zero.
     #[display("the file {_0} is empty")]
     NoBytes(String),
@@ -108,7 +107,7 @@ pub enum CollectionFault {
     UnknownShard(ShardId),
     /// The collection is marked complete, but this shard has no file.
     #[display("it is marked complete but shard {_0} is missing")]
-    CompleteWithout(ShardId),
+    CompleteWithoutShard(ShardId),
     /// The collection is marked complete but lists something as missing, or the reverse.
     #[display("its completeness flag contradicts its list of missing shards")]
     Contradiction,
@@ -117,21 +116,21 @@ pub enum CollectionFault {
     Unaccounted(ShardId),
     /// A shard has a file and is also listed as missing.
     #[display("shard {_0} is both present and listed as missing")]
-    ThereAndMissing(ShardId),
+    PresentAndMissing(ShardId),
     /// The collection has shards or files but no description.
     #[display("its configuration is not recorded")]
     Undescribed,
     /// The shard keys do not match the sharding method and shard count.
     #[display("its shard keys do not match its shards")]
-    Keys,
+    ShardKeysMismatch,
 }
 
 impl RecordRefusal {
     /// The suggested action for the operator.
     fn advice(&self) -> &'static str {
         match &self.fault {
-            RecordFault::Newer(_) => "use a newer image",
-            RecordFault::Folder | RecordFault::Place => {
+            RecordFault::NewerFormat(_) => "use a newer image",
+            RecordFault::Folder | RecordFault::NotARecordPath => {
                 "the file is left alone; move it elsewhere if it is yours"
             }
             _ => {

@@ -14,7 +14,8 @@ pub struct Samples {
     /// Exact searches restricted to the sample points.
     pub searches: Vec<Search>,
     /// A checksum of both lists, so that corrupt samples cannot make a valid snapshot fail verification.
-    pub sum: Sha256,
+    #[serde(rename = "sum")]
+    pub checksum: Sha256,
 }
 
 /// The id of a point.

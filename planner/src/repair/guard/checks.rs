@@ -9,7 +9,7 @@ use crate::repair::refusal::Refusal;
 /// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is
 /// allowed to stop.
 pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
-    let leaving = view.service.orders.leaving.as_ref();
+    let leaving = view.service.orders.drain.as_ref();
     let released = leaving
         .filter(|order| order.released)
         .map(|order| order.peer);
@@ -20,7 +20,7 @@ pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
     active
         .filter(|(peer, _)| Some(**peer) != released)
         .filter_map(|(peer, _)| view.peers.get(peer))
-        .any(|member| member.liveness == Liveness::Alive && !member.details.ending)
+        .any(|member| member.liveness == Liveness::Alive && !member.details.is_stopping)
 }
 
 /// Whether a live peer that satisfies the predicate has an Active replica that can replace the one on `without`.
@@ -66,7 +66,7 @@ pub(crate) fn remaining_after_drain(view: &ClusterView, shard: &Shard, from: Pee
 }
 
 /// The collection, if it could be read and is not being restored or resharded.
-pub(super) fn readable<'a>(
+pub(super) fn changeable_collection<'a>(
     view: &'a ClusterView,
     name: &CollectionName,
 ) -> Result<&'a Collection, Refusal> {
@@ -75,9 +75,9 @@ pub(super) fn readable<'a>(
             Err(Refusal::CollectionBusy(name.clone()))
         }
         Some(collection) => Ok(collection),
-        None => Err(match view.unknown() {
-            Some((None, why)) => Refusal::Unread(None, why.to_owned()),
-            _ => Refusal::Unread(
+        None => Err(match view.first_read_error() {
+            Some((None, why)) => Refusal::Unreadable(None, why.to_owned()),
+            _ => Refusal::Unreadable(
                 Some(name.clone()),
                 "it is missing from the latest view of the cluster".to_owned(),
             ),
@@ -89,15 +89,15 @@ pub(super) fn known_shard<'a>(
     collection: &'a Collection,
     shard: &ShardRef,
 ) -> Result<&'a Shard, Refusal> {
-    collection.shards.get(&shard.shard).ok_or(Refusal::NotThere)
+    collection.shards.get(&shard.shard).ok_or(Refusal::NotFound)
 }
 
 /// The refusal to return when an action requires a dead peer, but this peer is not dead.
-pub(super) fn not_dead(view: &ClusterView, peer: PeerId) -> Refusal {
+pub(super) fn refusal_for_live_peer(view: &ClusterView, peer: PeerId) -> Refusal {
     match view.liveness(peer) {
         None => Refusal::NoSuchPeer(peer),
         Some(Liveness::Hung { .. }) => Refusal::Hung(peer),
         Some(Liveness::Unsure { why, .. }) => Refusal::Unsure(peer, why.clone()),
-        Some(Liveness::Alive | Liveness::Dead { .. }) => Refusal::Answers(peer),
+        Some(Liveness::Alive | Liveness::Dead { .. }) => Refusal::PeerAlive(peer),
     }
 }

@@ -5,30 +5,30 @@ use core::cmp::Reverse;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
-use crate::repair::guard::drain::safe;
+use crate::repair::guard::drain::is_protected_target;
+use crate::repair::peer_capacity::Resource;
+use crate::repair::peer_capacity::{PeerCapacities, PeerCapacity, Reserve, Size};
 use crate::repair::refusal::Refusal;
-use crate::repair::room::Resource;
-use crate::repair::room::{Reserve, Room, Rooms, Size};
 use crate::repair::shard_health::{
     ON_EVERY_PEER, desired_replicas, drain_factor, min_remaining_replicas,
 };
-use crate::repair::shortage::{Blocked, Shortages};
+use crate::repair::shortage::{BlockedWork, Shortages};
 
 /// Whether moving this replica to `to` would take the room that another replica of `from` needs, although all of them
 /// fit now. The first move that [`replicas_fit`] assumes never does, so a drain that was accepted can finish.
 pub(crate) fn strands_others(
     view: &ClusterView,
-    rooms: &Rooms,
+    capacities: &PeerCapacities,
     (shard, from, to): (&ShardRef, PeerId, PeerId),
 ) -> bool {
     let mut replicas = to_move(view, from);
     // A replica that has just arrived counts twice until it is measured, so also try without the expected data.
-    let mut estimates = [rooms.clone(), rooms.as_measured()].into_iter();
+    let mut estimates = [capacities.clone(), capacities.as_measured()].into_iter();
     let Some(mut after) = estimates.find(|it| place(view, it.clone(), from, &replicas).is_ok())
     else {
         return false;
     };
-    after.expect(to, view.shard(shard).and_then(Size::of).unwrap_or_default());
+    after.add_incoming(to, view.shard(shard).and_then(Size::of).unwrap_or_default());
     replicas.retain(|(_, name, _)| name != shard);
     place(view, after, from, &replicas).is_err()
 }
@@ -37,41 +37,45 @@ pub(crate) fn strands_others(
 ///
 /// In a rolling update to smaller tasks, room on outdated tasks does not count: they are to be stopped too, so using it
 /// would only make the update fail halfway.
-pub(super) fn replicas_fit(view: &ClusterView, rooms: &Rooms, from: PeerId) -> Result<(), Refusal> {
-    place(view, rooms.clone(), from, &to_move(view, from))
+pub(super) fn replicas_fit(
+    view: &ClusterView,
+    capacities: &PeerCapacities,
+    from: PeerId,
+) -> Result<(), Refusal> {
+    place(view, capacities.clone(), from, &to_move(view, from))
 }
 
 fn place(
     view: &ClusterView,
-    mut rooms: Rooms,
+    mut capacities: PeerCapacities,
     from: PeerId,
     replicas: &[(Size, ShardRef, &Shard)],
 ) -> Result<(), Refusal> {
     let shrinks = is_replaced_by_smaller(view, from);
     let mut shortages = Shortages::default();
     for &(size, ref name, shard) in replicas {
-        let targets = rooms.iter().map(|(id, room)| (*id, room));
+        let targets = capacities.iter().map(|(id, capacity)| (*id, capacity));
         let mut targets: Vec<_> = targets
             .filter(|(id, _)| !shard.replicas.contains_key(id))
             .collect();
         if targets.is_empty() {
-            return Err(Refusal::NotWhole(name.clone()));
+            return Err(Refusal::NotComplete(name.clone()));
         }
-        targets.retain(|(id, _)| safe(view, from, *id, shard));
-        let stays = |(id, _): &(PeerId, &Room)| {
+        targets.retain(|(id, _)| is_protected_target(view, from, *id, shard));
+        let stays = |(id, _): &(PeerId, &PeerCapacity)| {
             let peer = view.peers.get(id);
             peer.is_some_and(|peer| is_current(view, peer))
         };
         if shrinks && targets.iter().any(stays) {
             targets.retain(stays);
         }
-        let ranked = targets.iter().map(|(id, room)| {
-            let shortfall = room.shortfall(size, Reserve::for_drain(shard));
-            (shortfall, Reverse(room.free()), *id)
+        let ranked = targets.iter().map(|(id, capacity)| {
+            let shortfall = capacity.shortfall(size, Reserve::for_drain(shard));
+            (shortfall, Reverse(capacity.free()), *id)
         });
         match ranked.min().ok_or(Refusal::Unprotected)? {
-            (None, _, to) => rooms.expect(to, size),
-            (Some(shortfall), ..) => shortages.add(Blocked::Drain, name, size, shortfall),
+            (None, _, to) => capacities.add_incoming(to, size),
+            (Some(shortfall), ..) => shortages.add(BlockedWork::Drain, name, size, shortfall),
         }
     }
     let shortage = shortages.totals().next();
@@ -86,7 +90,7 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
     // `min_remaining_replicas` visits every peer, so it is computed once for the largest factor.
     let most = min_remaining_replicas(ON_EVERY_PEER, view).min(others);
     let mut held = Vec::new();
-    for (name, collection) in view.known() {
+    for (name, collection) in view.readable_collections() {
         for (id, shard) in &collection.shards {
             if !shard.replicas.contains_key(&from) {
                 continue;
@@ -95,11 +99,11 @@ fn to_move(view: &ClusterView, from: PeerId) -> Vec<(Size, ShardRef, &Shard)> {
                 collection: name.clone(),
                 shard: *id,
             };
-            let factor = drain_factor(view, &name, shard, from, collection.factor);
+            let factor = drain_factor(view, &name, shard, from, collection.replication_factor);
             let rest = shard.replicas.iter();
             let rest = rest.filter(|(peer, it)| **peer != from && it.is_active());
             let mut transfers = collection.transfers.iter();
-            if !transfers.any(|it| (it.shard, it.from, it.sync) == (*id, from, false))
+            if !transfers.any(|it| (it.shard, it.from, it.keeps_source) == (*id, from, false))
                 && rest.filter(|(peer, _)| is_eligible(peer)).count()
                     < desired_replicas(factor.max(1), most)
             {
@@ -117,12 +121,12 @@ fn is_replaced_by_smaller(view: &ClusterView, id: PeerId) -> bool {
     let Some(old) = view.peers.get(&id).filter(outdated) else {
         return false;
     };
-    let old = Room::of(id, old);
+    let old = PeerCapacity::of(id, old);
     let mut current = view.peers.iter().filter(|(_, peer)| is_current(view, peer));
     current.any(|(id, peer)| {
-        let new = Room::of(*id, peer);
+        let new = PeerCapacity::of(*id, peer);
         Resource::ALL.into_iter().any(|resource| {
-            let levels = new.level(resource).zip(old.level(resource));
+            let levels = new.usage(resource).zip(old.usage(resource));
             levels.is_some_and(|(new, old)| new.size < old.size)
         })
     })

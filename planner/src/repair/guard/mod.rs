@@ -3,11 +3,11 @@
 //! A guard decides whether an action is safe, not whether it is useful. Unknown state always causes a refusal.
 
 mod checks;
-mod copies;
 mod drain;
 mod fit;
 mod orders;
 mod peers;
+mod replicas;
 mod rewrite;
 
 pub use rewrite::may_rewrite;
@@ -15,11 +15,13 @@ pub use rewrite::may_rewrite;
 pub(crate) use checks::{
     has_healthy_replica, has_replacement_on, remaining_after_drain, replacement_peers,
 };
-pub(crate) use copies::{away, should_abort};
-pub(crate) use drain::{blocks, obsolete_drain};
+pub(crate) use drain::{blocks_deployment, obsolete_drain};
 pub(crate) use fit::strands_others;
-pub(crate) use orders::{asks_for_quarantine, joins, may_quarantine, settled};
+pub(crate) use orders::{
+    awaits_admission, established_peer_count, may_quarantine, requests_quarantine,
+};
 pub(crate) use peers::{is_permanently_lost, shards_on};
+pub(crate) use replicas::{is_peer_gone, should_abort};
 
 use crate::observed::Observed;
 use crate::repair::action::RepairAction;
@@ -39,8 +41,8 @@ pub fn may_act(
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
     // With a stale view, the peer that holds the other replica may have died or started shutting down since.
-    if action.is_final() && view.age > settings.fresh {
-        return Err(Refusal::Stale(view.age));
+    if action.is_irreversible() && view.age > settings.max_view_age {
+        return Err(Refusal::ViewStale(view.age));
     }
     may_act_without_gate(settings, view, &Workload::of(view), action)
 }
@@ -56,7 +58,7 @@ pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
             reason: pause.reason.clone(),
         });
     }
-    match &view.commits {
+    match &view.can_commit {
         Observed::Known(true) => Ok(()),
         Observed::Known(false) => Err(Refusal::NotCommitting),
         Observed::Unknown(why) => Err(Refusal::CommitUnknown(why.clone())),
@@ -72,26 +74,28 @@ pub(crate) fn may_act_without_gate(
 ) -> Result<(), Refusal> {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {
-            copies::may_abort(settings, view, shard, *from, *to)
+            replicas::may_abort(settings, view, shard, *from, *to)
         }
         RepairAction::RestartTransfer { shard, from, to } => {
-            copies::may_restart(view, shard, *from, *to)
+            replicas::may_restart(view, shard, *from, *to)
         }
-        RepairAction::DropReplica { shard, peer } => copies::may_drop(settings, view, shard, *peer),
+        RepairAction::DropReplica { shard, peer } => {
+            replicas::may_drop(settings, view, shard, *peer)
+        }
         RepairAction::Replicate { shard, from, to } => {
-            copies::may_replicate(settings, view, workload, shard, *from, *to)
+            replicas::may_replicate(settings, view, workload, shard, *from, *to)
         }
         RepairAction::MoveReplica { shard, from, to } => {
-            copies::may_move(settings, view, workload, shard, *from, *to)
+            replicas::may_move(settings, view, workload, shard, *from, *to)
         }
-        RepairAction::RaiseFactor { collection, factor } => {
-            copies::may_raise_factor(view, collection, *factor)
+        RepairAction::RaiseReplicationFactor { collection, factor } => {
+            replicas::may_raise_factor(view, collection, *factor)
         }
-        RepairAction::Grant(grant) => orders::may_grant(view, &workload.rooms, grant),
-        RepairAction::Withdraw(grant) => orders::may_withdraw(view, grant),
-        RepairAction::Drain(leaving) => drain::may_drain(view, &workload.rooms, leaving),
+        RepairAction::Admit(grant) => orders::may_admit(view, &workload.capacities, grant),
+        RepairAction::WithdrawAdmission(grant) => orders::may_withdraw(view, grant),
+        RepairAction::Drain(leaving) => drain::may_drain(view, &workload.capacities, leaving),
         RepairAction::LetEcsStop(leaving) => drain::may_let_ecs_stop(view, leaving),
-        RepairAction::CallBack(leaving) => drain::may_call_back(view, leaving),
+        RepairAction::RevokeRelease(leaving) => drain::may_revoke_release(view, leaving),
         RepairAction::EndDrain(leaving) => drain::may_end_drain(view, leaving),
         RepairAction::RecordLoss { peer, shards } => {
             peers::may_record_loss(settings, view, *peer, shards)

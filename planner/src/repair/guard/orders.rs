@@ -5,39 +5,43 @@ use core::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::ids::{PeerId, TaskId};
-use crate::records::{Grant, GrantKind, NodeState};
+use crate::records::{Admission, AdmissionKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use crate::repair::guard::checks::has_replacement_on;
 use crate::repair::guard::fit::replicas_fit;
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
+use crate::repair::peer_capacity::PeerCapacities;
 use crate::repair::refusal::Refusal;
-use crate::repair::room::Rooms;
 
-pub(super) fn may_grant(view: &ClusterView, rooms: &Rooms, grant: &Grant) -> Result<(), Refusal> {
-    readable(view)?;
-    if let Some(out) = &view.service.orders.grant {
-        return Err(Refusal::GrantOut(out.clone()));
+pub(super) fn may_admit(
+    view: &ClusterView,
+    capacities: &PeerCapacities,
+    grant: &Admission,
+) -> Result<(), Refusal> {
+    ensure_orders_readable(view)?;
+    if let Some(out) = &view.service.orders.admission {
+        return Err(Refusal::AdmissionOutstanding(out.clone()));
     }
     match grant.kind {
-        GrantKind::Join => may_join(view, &grant.task),
-        GrantKind::Serve => may_become_ready(view, rooms, &grant.task),
-        GrantKind::Quarantine => may_quarantine(view, &grant.task),
+        AdmissionKind::Join => may_join(view, &grant.task),
+        AdmissionKind::Serve => may_become_ready(view, capacities, &grant.task),
+        AdmissionKind::Quarantine => may_quarantine(view, &grant.task),
     }
 }
 
 /// Revoking a permission is always safe: the task only waits longer.
-pub(super) fn may_withdraw(view: &ClusterView, grant: &Grant) -> Result<(), Refusal> {
-    readable(view)?;
-    match view.service.orders.grant.as_ref() == Some(grant) {
+pub(super) fn may_withdraw(view: &ClusterView, grant: &Admission) -> Result<(), Refusal> {
+    ensure_orders_readable(view)?;
+    match view.service.orders.admission.as_ref() == Some(grant) {
         true => Ok(()),
-        false => Err(Refusal::NotGranted),
+        false => Err(Refusal::NotAdmitted),
     }
 }
 
-pub(super) fn readable(view: &ClusterView) -> Result<(), Refusal> {
-    match &view.service.orders_unread {
-        Some(why) => Err(Refusal::OrdersUnread(why.clone())),
+pub(super) fn ensure_orders_readable(view: &ClusterView) -> Result<(), Refusal> {
+    match &view.service.orders_unreadable {
+        Some(why) => Err(Refusal::OrdersUnreadable(why.clone())),
         None => Ok(()),
     }
 }
@@ -45,12 +49,16 @@ pub(super) fn readable(view: &ClusterView) -> Result<(), Refusal> {
 /// A task may join if the peers that hold data or are ready would keep a majority even if all other peers, including
 /// the new one, failed. A single-peer cluster may always admit a second peer.
 fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
-    let leaves = view.service.orders.leaving.as_ref();
-    let waits = view.service.waiting_tasks.get(task).is_some_and(joins);
+    let leaves = view.service.orders.drain.as_ref();
+    let waits = view
+        .service
+        .waiting_tasks
+        .get(task)
+        .is_some_and(awaits_admission);
     if !waits || leaves.is_some_and(|leaving| leaving.task == *task) {
         return Err(Refusal::NotWaiting(task.clone()));
     }
-    let (settled, listed) = settled(view);
+    let (settled, listed) = established_peer_count(view);
     match listed <= 1 || 2 * settled > listed + 1 {
         true => Ok(()),
         false => Err(Refusal::Dataless { settled, listed }),
@@ -63,7 +71,7 @@ fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
 pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let mut peers = view.peers.iter();
     let found =
-        peers.find(|(_, peer)| asks_for_quarantine(peer) && peer.task.as_ref() == Some(task));
+        peers.find(|(_, peer)| requests_quarantine(peer) && peer.task.as_ref() == Some(task));
     let (peer, _) = found.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
     no_conflicting_operation(view, *peer)?;
     // One quarantine at a time: an unreachable or dead peer may have quarantined its data, and must leave Raft first.
@@ -74,29 +82,31 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
         return Err(Refusal::StillListed(*other));
     }
     for shard in shards_on(view, *peer) {
-        let replicas = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        let replicas = view.shard(&shard).ok_or(Refusal::NotFound)?;
         if !has_replacement_on(view, replicas, *peer, Peer::is_eligible) {
-            return Err(Refusal::LastCopy(shard));
+            return Err(Refusal::LastReplica(shard));
         }
     }
     Ok(())
 }
 
 /// Whether this peer's task is waiting for permission to quarantine its data.
-pub(crate) fn asks_for_quarantine(peer: &Peer) -> bool {
+pub(crate) fn requests_quarantine(peer: &Peer) -> bool {
     matches!(peer.liveness, Liveness::Hung { .. })
         && peer.details.recovery.cannot_run.is_some()
-        && !peer.details.ending
+        && !peer.details.is_stopping
 }
 
 /// Whether this task is waiting for permission to join.
-pub(crate) fn joins(task: &WaitingTask) -> bool {
-    matches!(task.state, NodeState::Empty | NodeState::Joining) && !task.details.ending
+pub(crate) fn awaits_admission(task: &WaitingTask) -> bool {
+    matches!(task.state, NodeState::Empty | NodeState::Joining) && !task.details.is_stopping
 }
 
 /// The number of peers that hold data or are ready, and the total number of Raft members.
-pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
-    let shards = view.known().flat_map(|(_, c)| c.shards.values());
+pub(crate) fn established_peer_count(view: &ClusterView) -> (usize, usize) {
+    let shards = view
+        .readable_collections()
+        .flat_map(|(_, c)| c.shards.values());
     let active = shards.flat_map(|shard| {
         shard
             .replicas
@@ -111,7 +121,11 @@ pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
 
 /// At most one task above the desired count may be ready. That extra task makes ECS stop another one, and ECS must
 /// not pick the new task itself.
-fn may_become_ready(view: &ClusterView, rooms: &Rooms, task: &TaskId) -> Result<(), Refusal> {
+fn may_become_ready(
+    view: &ClusterView,
+    capacities: &PeerCapacities,
+    task: &TaskId,
+) -> Result<(), Refusal> {
     let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
     let found = view.peer_of(task).map(|(_, peer)| peer);
     let Some(peer) = found.filter(|peer| waits(peer)) else {
@@ -119,27 +133,33 @@ fn may_become_ready(view: &ClusterView, rooms: &Rooms, task: &TaskId) -> Result<
     };
     let ready = view.ready_tasks();
     if let Some((peer, replicas)) = only_one_holds(view, task) {
-        return Err(Refusal::Holds(peer, replicas));
+        return Err(Refusal::HoldsReplicas(peer, replicas));
     }
-    match view.limit() {
-        Some(wanted) if ready > wanted => Err(Refusal::EnoughReady { ready, wanted }),
+    match view.enforced_task_count() {
+        Some(wanted) if ready > wanted => Err(Refusal::EnoughReady {
+            ready,
+            desired: wanted,
+        }),
         Some(wanted) if ready == wanted && stopped_first(view, peer) => {
             Err(Refusal::StoppedFirst(task.clone()))
         }
-        Some(wanted) if ready == wanted => unprotected_replicas_fit(view, rooms),
+        Some(wanted) if ready == wanted => unprotected_replicas_fit(view, capacities),
         _ => Ok(()),
     }
 }
 
 /// ECS stops any unprotected outdated task for a new ready one, whether or not it was drained. The replicas of each
 /// such task must therefore fit before the new task becomes ready. The reserve can rule out even a task of equal size.
-fn unprotected_replicas_fit(view: &ClusterView, rooms: &Rooms) -> Result<(), Refusal> {
+fn unprotected_replicas_fit(
+    view: &ClusterView,
+    capacities: &PeerCapacities,
+) -> Result<(), Refusal> {
     let peers = view.peers.iter();
     let mut exposed = peers.filter(|(id, peer)| {
         let outdated = view.service.is_outdated(&peer.details) == Some(true);
-        outdated && view.alive(**id) && !peer.is_protected()
+        outdated && view.is_alive(**id) && !peer.is_protected()
     });
-    exposed.try_for_each(|(id, _)| match replicas_fit(view, rooms, *id) {
+    exposed.try_for_each(|(id, _)| match replicas_fit(view, capacities, *id) {
         Err(why @ Refusal::DoesNotFit(..)) => Err(why),
         _ => Ok(()),
     })
@@ -149,7 +169,7 @@ fn unprotected_replicas_fit(view: &ClusterView, rooms: &Rooms) -> Result<(), Ref
 /// peer as soon as the new task is ready, so those replicas would be lost. If neither task is ready, the one with more
 /// replicas goes first to avoid a deadlock.
 fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usize)> {
-    if view.limit() != Some(1) {
+    if view.enforced_task_count() != Some(1) {
         return None;
     }
     let us = view.peer_of(newcomer).map(|(id, _)| id)?;
@@ -167,7 +187,7 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
 /// and stops tasks in an endless loop.
 fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
-    if service.wanted_revision.is_none() {
+    if service.desired_revision.is_none() {
         return false;
     }
     let mut peers = view.peers.values();
@@ -177,7 +197,7 @@ fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let safe = peer.is_protected()
         && service
             .orders
-            .leaving
+            .drain
             .as_ref()
             .is_some_and(|order| order.released);
     protects && !old && !safe

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::checks::{has_healthy_replica, known_shard, not_dead, readable};
+use crate::repair::guard::checks::{
+    changeable_collection, has_healthy_replica, known_shard, refusal_for_live_peer,
+};
 use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_refusal;
@@ -34,14 +36,14 @@ pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(),
 /// eligible peer must remain, and the remaining voters must have a quorum.
 pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !member.details.ending {
-        return Err(Refusal::NotEnding(peer));
+    if !member.details.is_stopping {
+        return Err(Refusal::NotStopping(peer));
     }
-    if member.details.lingers == Some(true) {
-        return Err(Refusal::Lingers(peer));
+    if member.details.is_lingering == Some(true) {
+        return Err(Refusal::StillServingClients(peer));
     }
     if member.liveness != Liveness::Alive {
-        return Err(not_dead(view, peer));
+        return Err(refusal_for_live_peer(view, peer));
     }
     has_no_replicas(view, peer)?;
     enough_voters(view, peer)?;
@@ -52,7 +54,7 @@ pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
     let any_eligible = voters().any(|(_, p)| p.is_eligible());
     match any_eligible && alive * 2 > voters().count() {
         true => Ok(()),
-        false => Err(Refusal::Voters),
+        false => Err(Refusal::TooFewVoters),
     }
 }
 
@@ -83,8 +85,8 @@ pub(super) fn may_remove_lost(
     enough_voters(view, peer)?;
     for shard in shards_on(view, peer) {
         is_permanently_lost(settings, view, &shard, peer)?;
-        if !view.losses.contains(&shard) {
-            return Err(Refusal::NotRecorded(shard));
+        if !view.lost_shards.contains(&shard) {
+            return Err(Refusal::LossNotRecorded(shard));
         }
     }
     Ok(())
@@ -98,41 +100,41 @@ pub(super) fn may_forget_unlisted(
     peer: PeerId,
 ) -> Result<(), Refusal> {
     if view.peers.contains_key(&peer) {
-        return Err(Refusal::Listed(peer));
+        return Err(Refusal::StillInRaft(peer));
     }
-    let left = expected(settings, view, peer);
+    let left = remaining_rejoin_wait(settings, view, peer);
     if !left.is_zero() {
         return Err(Refusal::TooSoon { left });
     }
     no_conflicting_operation(view, peer)?;
     let mut held = shards_on(view, peer).peekable();
     if held.peek().is_none() {
-        return Err(Refusal::NotThere);
+        return Err(Refusal::NotFound);
     }
     held.try_for_each(|shard| {
-        let replica_set = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        let replica_set = view.shard(&shard).ok_or(Refusal::NotFound)?;
         // Even an incomplete replica elsewhere is enough, because the former member can never rejoin with its data.
         if has_healthy_replica(view, replica_set) {
             return Ok(());
         }
         is_permanently_lost(settings, view, &shard, peer)?;
-        match view.losses.contains(&shard) {
+        match view.lost_shards.contains(&shard) {
             true => Ok(()),
-            false => Err(Refusal::NotRecorded(shard)),
+            false => Err(Refusal::LossNotRecorded(shard)),
         }
     })
 }
 
 /// The remaining time to wait for a peer that is not a Raft member: a short grace period for any peer, and
 /// `lost_copy_timeout` for a survivor of a quorum recovery.
-pub(crate) fn expected(
+pub(crate) fn remaining_rejoin_wait(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
 ) -> Duration {
-    let lasted = view.service.unlisted.get(&peer).copied();
+    let lasted = view.service.holders_outside_raft.get(&peer).copied();
     let timeout = match view.service.survivors.contains(&peer) {
-        true => settings.lost_copy_timeout,
+        true => settings.lost_replica_timeout,
         false => settings.unlisted_timeout,
     };
     timeout.saturating_sub(lasted.unwrap_or_default())
@@ -147,9 +149,9 @@ pub(crate) fn is_permanently_lost(
     shard: &ShardRef,
     peer: PeerId,
 ) -> Result<(), Refusal> {
-    let replica_set = known_shard(readable(view, &shard.collection)?, shard)?;
+    let replica_set = known_shard(changeable_collection(view, &shard.collection)?, shard)?;
     if !replica_set.replicas.contains_key(&peer) {
-        return Err(Refusal::NotThere);
+        return Err(Refusal::NotFound);
     }
     let active = replica_set
         .replicas
@@ -158,22 +160,22 @@ pub(crate) fn is_permanently_lost(
     for holder in active.map(|(holder, _)| *holder).chain([peer]) {
         match view.liveness(holder) {
             Some(Liveness::Dead { lasted, .. }) => {
-                let left = settings.lost_copy_timeout.saturating_sub(*lasted);
+                let left = settings.lost_replica_timeout.saturating_sub(*lasted);
                 if !left.is_zero() {
                     return Err(Refusal::TooSoon { left });
                 }
             }
             None => {
-                let lasted = view.service.unlisted.get(&holder).copied();
+                let lasted = view.service.holders_outside_raft.get(&holder).copied();
                 let left = settings
-                    .lost_copy_timeout
+                    .lost_replica_timeout
                     .saturating_sub(lasted.unwrap_or_default());
                 if !left.is_zero() {
                     return Err(Refusal::TooSoon { left });
                 }
             }
-            Some(Liveness::Alive) => return Err(Refusal::Answers(holder)),
-            Some(_) => return Err(Refusal::CopyMayReturn(shard.clone(), holder)),
+            Some(Liveness::Alive) => return Err(Refusal::PeerAlive(holder)),
+            Some(_) => return Err(Refusal::ReplicaMayReturn(shard.clone(), holder)),
         }
     }
     Ok(())
@@ -183,7 +185,7 @@ pub(crate) fn is_permanently_lost(
 fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     match view.peers.get(&peer) {
         Some(member) if peer != view.local_peer && member.liveness.is_dead() => Ok(member),
-        _ => Err(not_dead(view, peer)),
+        _ => Err(refusal_for_live_peer(view, peer)),
     }
 }
 
@@ -191,17 +193,17 @@ pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Re
     no_conflicting_operation(view, peer)?;
     match shards_on(view, peer).count() {
         0 => Ok(()),
-        replicas => Err(Refusal::Holds(peer, replicas)),
+        replicas => Err(Refusal::HoldsReplicas(peer, replicas)),
     }
 }
 
 /// Checks that every collection was read, none is being resharded (a peer removal aborts resharding), and no transfer
 /// involves this peer.
 pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
-    if let Some((name, why)) = view.unknown() {
-        return Err(Refusal::Unread(name.cloned(), why.to_owned()));
+    if let Some((name, why)) = view.first_read_error() {
+        return Err(Refusal::Unreadable(name.cloned(), why.to_owned()));
     }
-    for (name, collection) in view.known() {
+    for (name, collection) in view.readable_collections() {
         if collection.busy_with.is_some() {
             return Err(Refusal::CollectionBusy(name.clone()));
         }
@@ -215,14 +217,15 @@ pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Resu
 
 /// The shards for which Qdrant lists a replica on this peer.
 pub(crate) fn shards_on(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
-    view.known().flat_map(move |(name, collection)| {
-        let held = collection.shards.iter();
-        let held = held.filter(move |(_, shard)| shard.replicas.contains_key(&peer));
-        held.map(|(shard, _)| ShardRef {
-            collection: name.clone(),
-            shard: *shard,
+    view.readable_collections()
+        .flat_map(move |(name, collection)| {
+            let held = collection.shards.iter();
+            let held = held.filter(move |(_, shard)| shard.replicas.contains_key(&peer));
+            held.map(|(shard, _)| ShardRef {
+                collection: name.clone(),
+                shard: *shard,
+            })
         })
-    })
 }
 
 /// Checks that another live voter remains. Removing the last voter permanently breaks every node, and Qdrant does not
@@ -231,6 +234,6 @@ fn enough_voters(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let mut others = view.peers.iter().filter(|(id, _)| **id != peer);
     match others.any(|(_, p)| p.voter && p.liveness == Liveness::Alive) {
         true => Ok(()),
-        false => Err(Refusal::Voters),
+        false => Err(Refusal::TooFewVoters),
     }
 }

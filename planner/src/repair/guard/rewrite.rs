@@ -1,11 +1,11 @@
 //! The precondition for overwriting individual points of an Active replica.
 
 use super::changes_allowed;
-use super::checks::{known_shard, readable};
+use super::checks::{changeable_collection, known_shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Replica};
-use crate::repair::content::{Values, vote};
+use crate::repair::content::{ReplicaValues, vote};
 use crate::repair::lineage::Lineage;
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_refusal;
@@ -23,10 +23,10 @@ pub fn may_rewrite<'a>(
     view: &ClusterView,
     (shard, to): (&ShardRef, PeerId),
     witnesses: &Lineage,
-    points: impl IntoIterator<Item = (&'a Values, bool)>,
+    points: impl IntoIterator<Item = (&'a ReplicaValues, bool)>,
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
-    let collection = readable(view, &shard.collection)?;
+    let collection = changeable_collection(view, &shard.collection)?;
     let replicas = &known_shard(collection, shard)?.replicas;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
         return Err(transfer_refusal(&shard.collection, transfer));
@@ -34,14 +34,14 @@ pub fn may_rewrite<'a>(
     // Allow draining peers. A drain may wait for the comparison, so waiting for the drain here would deadlock.
     let intact = |(peer, replica): (&PeerId, &Replica)| {
         replica.is_active()
-            && view.alive(*peer)
+            && view.is_alive(*peer)
             && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };
     if !replicas.iter().all(intact) {
-        return Err(Refusal::NotWhole(shard.clone()));
+        return Err(Refusal::NotComplete(shard.clone()));
     }
     let marked = replicas.get(&to).and_then(|replica| replica.missing_data);
-    marked.ok_or(Refusal::Target(to))?;
+    marked.ok_or(Refusal::TargetIneligible(to))?;
     for (values, is_saved) in points {
         let outvoted = vote(values, witnesses).is_some_and(|it| it.outvoted.contains(&to));
         if !outvoted || !values.keys().eq(replicas.keys()) {

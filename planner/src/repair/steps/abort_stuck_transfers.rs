@@ -3,7 +3,7 @@
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{away, should_abort};
+use crate::repair::guard::{is_peer_gone, should_abort};
 use crate::repair::plan_builder::PlanBuilder;
 
 /// Aborts transfers that are stalled or whose source or target is gone. Qdrant aborts a transfer to a dead target after
@@ -11,16 +11,18 @@ use crate::repair::plan_builder::PlanBuilder;
 pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let mut chosen = false;
-    for (name, collection) in view.known() {
+    for (name, collection) in view.readable_collections() {
         for transfer in &collection.transfers {
             if !should_abort(builder.settings, view, name, transfer) {
                 continue;
             }
             let purpose = match transfer {
-                t if away(builder.settings, view, t.from) => Purpose::SourceDead,
-                t if away(builder.settings, view, t.to) => Purpose::TargetDead,
-                t if view.peers.get(&t.to).is_some_and(Peer::is_stopping) => Purpose::TargetEnds,
-                t => Purpose::Stalled(t.stalled),
+                t if is_peer_gone(builder.settings, view, t.from) => Purpose::SourceDead,
+                t if is_peer_gone(builder.settings, view, t.to) => Purpose::TargetDead,
+                t if view.peers.get(&t.to).is_some_and(Peer::is_stopping) => {
+                    Purpose::TargetStopping
+                }
+                t => Purpose::Stalled(t.stalled_for),
             };
             let action = RepairAction::AbortTransfer {
                 shard: ShardRef {
@@ -30,7 +32,7 @@ pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            chosen |= builder.has_room() && builder.offer(action, purpose);
+            chosen |= builder.has_capacity() && builder.add_if_allowed(action, purpose);
         }
     }
     chosen

@@ -4,59 +4,63 @@ use std::collections::BTreeMap;
 
 use crate::ids::TaskId;
 use crate::names::Zone;
-use crate::records::{Grant, GrantKind};
+use crate::records::{Admission, AdmissionKind};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::guard::{asks_for_quarantine, joins, may_quarantine, settled};
+use crate::repair::guard::{
+    awaits_admission, established_peer_count, may_quarantine, requests_quarantine,
+};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::under_replication::first_under_replicated;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 /// Clears a task's permission to join, serve or quarantine its data once it is used, obsolete or expired.
 pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if let Some(why) = &view.service.orders_unread {
-        builder.wait(Waiting::OrdersUnread(why.clone()));
+    if let Some(why) = &view.service.orders_unreadable {
+        builder.wait(WaitReason::OrdersUnreadable(why.clone()));
         return false;
     }
-    let Some(grant) = &view.service.orders.grant else {
+    let Some(grant) = &view.service.orders.admission else {
         return false;
     };
     match reason_to_revoke(builder, grant) {
-        Some(purpose) => builder.offer(RepairAction::Withdraw(grant.clone()), purpose),
+        Some(purpose) => {
+            builder.add_if_allowed(RepairAction::WithdrawAdmission(grant.clone()), purpose)
+        }
         None => {
-            builder.wait(Waiting::Granted(grant.clone()));
+            builder.wait(WaitReason::AdmissionOutstanding(grant.clone()));
             false
         }
     }
 }
 
 /// The reason why this permission is no longer needed, if any.
-fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
+fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Admission) -> Option<Purpose> {
     let (view, settings) = (builder.view, builder.settings);
     let peer = view.peer_of(&grant.task).map(|(_, peer)| peer);
     let outside = view.service.waiting_tasks.get(&grant.task);
     let (used, fits) = match grant.kind {
-        GrantKind::Join => (
+        AdmissionKind::Join => (
             peer.is_some_and(|peer| peer.voter),
-            outside.is_none_or(joins),
+            outside.is_none_or(awaits_admission),
         ),
-        GrantKind::Serve => (
+        AdmissionKind::Serve => (
             peer.is_some_and(|peer| peer.details.ready),
             outside.is_none() && peer.is_none_or(|peer| peer.is_eligible()),
         ),
         // A task that has quarantined its data is no longer a member, and its old peer id never returns.
-        GrantKind::Quarantine => {
+        AdmissionKind::Quarantine => {
             let may = may_quarantine(view, &grant.task).is_ok();
             (outside.is_some(), may)
         }
     };
-    let (age, unseen) = builder.memory.grant();
+    let (age, unseen) = builder.memory.admission_timers();
     match (used, fits) {
-        (true, _) => Some(Purpose::Used),
-        (false, false) => Some(Purpose::OutOfPlace),
-        _ if unseen >= settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
-        _ if age >= settings.grant_timeout => Some(Purpose::Unused(age)),
+        (true, _) => Some(Purpose::AdmissionUsed),
+        (false, false) => Some(Purpose::AdmissionObsolete),
+        _ if unseen >= settings.unseen_task_timeout => Some(Purpose::TaskNotSeen(unseen)),
+        _ if age >= settings.admission_timeout => Some(Purpose::AdmissionUnused(age)),
         _ => None,
     }
 }
@@ -76,25 +80,25 @@ pub(crate) fn admit_next_task(builder: &mut PlanBuilder<'_>) -> bool {
         .service
         .waiting_tasks
         .iter()
-        .filter(|(_, task)| joins(task));
+        .filter(|(_, task)| awaits_admission(task));
     let mut waiting: Vec<_> = waiting
         .map(|(id, task)| (zones.get(&task.zone.as_ref()).copied().unwrap_or(0), id))
         .collect();
     waiting.sort();
-    let (settled, listed) = settled(view);
+    let (settled, listed) = established_peer_count(view);
     waiting.into_iter().any(|(_, task)| {
-        let purpose = Purpose::Carried { settled, listed };
-        builder.offer(give(GrantKind::Join, task), purpose)
+        let purpose = Purpose::JoinKeepsQuorum { settled, listed };
+        builder.add_if_allowed(give(AdmissionKind::Join, task), purpose)
     })
 }
 
 /// Allows one task whose Qdrant cannot run to quarantine its data.
 pub(crate) fn permit_quarantine(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if view.service.orders_unread.is_some() || view.service.orders.grant.is_some() {
+    if view.service.orders_unreadable.is_some() || view.service.orders.admission.is_some() {
         return false;
     }
-    let asking = view.peers.values().filter(|peer| asks_for_quarantine(peer));
+    let asking = view.peers.values().filter(|peer| requests_quarantine(peer));
     let asking: Vec<(TaskId, String)> = asking
         .filter_map(|peer| {
             Some((
@@ -105,7 +109,7 @@ pub(crate) fn permit_quarantine(builder: &mut PlanBuilder<'_>) -> bool {
         .collect();
     asking.into_iter().any(|(task, why)| {
         let purpose = Purpose::CannotRun(why);
-        builder.offer(give(GrantKind::Quarantine, &task), purpose)
+        builder.add_if_allowed(give(AdmissionKind::Quarantine, &task), purpose)
     })
 }
 
@@ -122,7 +126,7 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
     let mut waiting: Vec<(bool, &TaskId)> = waiting
         .filter_map(|(id, peer)| {
             let replicas = builder
-                .facts
+                .counts
                 .eligible
                 .get(id)
                 .map_or(0, |candidate| candidate.replicas);
@@ -134,14 +138,14 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
     }
     waiting.sort();
     let ready = view.ready_tasks();
-    let purpose = match first_under_replicated(view, &builder.facts) {
+    let purpose = match first_under_replicated(view, &builder.counts) {
         None => Purpose::Complete { ready },
         Some(_) if builder.repairs_disabled => Purpose::CompleteAsPossible { ready },
         Some(what) => {
-            let timeout = builder.settings.lost_copy_timeout;
+            let timeout = builder.settings.lost_replica_timeout;
             let left = timeout.saturating_sub(builder.memory.repair_stalled());
             if !left.is_zero() {
-                builder.wait(Waiting::ReadyWaits { what, left });
+                builder.wait(WaitReason::ReadyWaits { what, left });
                 return false;
             }
             Purpose::CompleteAsPossible { ready }
@@ -149,17 +153,19 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
     };
     waiting
         .into_iter()
-        .any(|(_, task)| builder.offer(give(GrantKind::Serve, task), purpose.clone()))
+        .any(|(_, task)| builder.add_if_allowed(give(AdmissionKind::Serve, task), purpose.clone()))
 }
 
 /// Whether the initial formation has finished and no permission is outstanding.
 fn may_grant(view: &ClusterView) -> bool {
     let service = &view.service;
-    service.complete && service.orders_unread.is_none() && service.orders.grant.is_none()
+    service.reached_initial_size
+        && service.orders_unreadable.is_none()
+        && service.orders.admission.is_none()
 }
 
-fn give(kind: GrantKind, task: &TaskId) -> RepairAction {
-    RepairAction::Grant(Grant {
+fn give(kind: AdmissionKind, task: &TaskId) -> RepairAction {
+    RepairAction::Admit(Admission {
         kind,
         task: task.clone(),
     })

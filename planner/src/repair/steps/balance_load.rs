@@ -5,7 +5,7 @@
 //! never overloads a peer, while the size rule may make the counts uneven. That is how a large replica is swapped for a
 //! small one: the size rule moves the large one, and a count rule can only move a small one back.
 //!
-//! Every move decreases [`crate::repair::measure`], so rebalancing terminates.
+//! Every move decreases [`crate::repair::remaining_work`], so rebalancing terminates.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,20 +13,20 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::cluster_counts::{ClusterCounts, PeerLoad};
 use crate::repair::cluster_view::{Collection, Shard};
-use crate::repair::facts::{ClusterCounts, PeerLoad};
+use crate::repair::peer_capacity::{Reserve, Size};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::room::{Reserve, Size};
-use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
+use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};
 use crate::repair::size_balance::SizeBalance;
 use crate::repair::transfer_limits::Priority;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 /// Plans as many rebalancing moves as can run together. Does nothing while any collection is unreadable, because the
 /// counts would be wrong.
 pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if builder.workload.unread || builder.drain_pending() || builder.queued {
+    if builder.workload.unreadable || builder.drain_pending() || builder.awaits_transfer {
         return false;
     }
     let mut balancer = Balancer {
@@ -35,21 +35,21 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
         allowed: None,
     };
     let all: Vec<_> = view
-        .known()
+        .readable_collections()
         .filter(|(_, c)| c.busy_with.is_none())
         .collect();
     for entry in &all {
-        let spread = balancer.builder.facts.spread.get(entry.0);
+        let spread = balancer.builder.counts.replicas_per_collection.get(entry.0);
         if spread.and_then(|spread| spread.values().max()) > Some(&1) {
             balancer.even(Rule::Collection(entry.0), &[*entry]);
         }
     }
     for rule in [Rule::Size, Rule::Count] {
-        if balancer.builder.chosen.is_empty() && !balancer.builder.queued {
+        if balancer.builder.actions.is_empty() && !balancer.builder.awaits_transfer {
             balancer.even(rule, &all);
         }
     }
-    !builder.chosen.is_empty()
+    !builder.actions.is_empty()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ struct Balancer<'b, 'a> {
 impl<'a> Balancer<'_, 'a> {
     /// Plans the moves of one rule, largest gain first.
     fn even(&mut self, rule: Rule<'_>, collections: &[(&'a CollectionName, &'a Collection)]) {
-        if self.allowed == Some(false) || !self.builder.has_room() {
+        if self.allowed == Some(false) || !self.builder.has_capacity() {
             return;
         }
         let mut order = self.order(rule);
@@ -100,9 +100,9 @@ impl<'a> Balancer<'_, 'a> {
         }
         // The sort is stable, so ties are broken by name and id.
         candidates.sort_by_key(|(gain, _)| Reverse(*gain));
-        let mean = mean_replicas(&self.builder.facts);
+        let mean = mean_replicas(&self.builder.counts);
         for (_, candidate) in candidates {
-            if !self.builder.has_room() || !self.may_start() {
+            if !self.builder.has_capacity() || !self.may_start() {
                 return;
             }
             // Earlier moves of this plan have changed the loads.
@@ -111,10 +111,10 @@ impl<'a> Balancer<'_, 'a> {
             };
             // While a better move waits, use only peers that will not have to give back what they take, or vice versa.
             let final_move = match target.purpose {
-                Purpose::EvenCount(from, to) => to <= mean && mean < from,
+                Purpose::BalanceCount(from, to) => to <= mean && mean < from,
                 _ => true,
             };
-            if (final_move || !self.builder.queued) && self.start(&candidate, target) {
+            if (final_move || !self.builder.awaits_transfer) && self.start(&candidate, target) {
                 order = self.order(rule);
             }
         }
@@ -129,7 +129,7 @@ impl<'a> Balancer<'_, 'a> {
             // Rebalancing now would move the same replicas a second time once the replacement task joins.
             let left = builder.replacement_due();
             if let Some(left) = left {
-                builder.wait(Waiting::BalanceLater { left });
+                builder.wait(WaitReason::BalanceLater { left });
             }
             left.is_none()
         })
@@ -144,18 +144,18 @@ impl<'a> Balancer<'_, 'a> {
         let builder = &mut *self.builder;
         let started = !builder.is_transferring(&shard)
             && builder.can_transfer(&shard, from, to, Priority::Yielding)
-            && builder.offer(
+            && builder.add_if_allowed(
                 RepairAction::MoveReplica { shard, from, to },
                 target.purpose,
             );
         if started && let Some(balance) = &mut self.sizes {
-            balance.shift(candidate.size, from, to);
+            balance.apply_move(candidate.size, from, to);
         }
         started
     }
 
     fn order(&self, rule: Rule<'_>) -> Order<'a> {
-        let facts = &self.builder.facts;
+        let facts = &self.builder.counts;
         let mut order = Order::new();
         for candidate in facts.eligible.values() {
             order.entry(candidate.zone).or_default().push(*candidate);
@@ -182,19 +182,24 @@ impl<'a> Balancer<'_, 'a> {
         order: &Order<'a>,
         candidates: &mut Vec<(u64, Candidate<'a>)>,
     ) {
-        let (view, facts) = (self.builder.view, &self.builder.facts);
-        let wanted = desired_replicas(collection.factor, facts.eligible.len());
+        let (view, facts) = (self.builder.view, &self.builder.counts);
+        let desired = desired_replicas(collection.replication_factor, facts.eligible.len());
         for (id, shard) in &collection.shards {
             let size = Size::of(shard).unwrap_or_default();
-            let burdens = |by: &SizeBalance| shard.replicas.keys().any(|it| by.burdens(size, *it));
+            let burdens = |by: &SizeBalance| {
+                shard
+                    .replicas
+                    .keys()
+                    .any(|it| by.is_heavy_on_overloaded(size, *it))
+            };
             if rule == Rule::Size && !self.sizes.as_ref().is_some_and(burdens) {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
-            if !health.is_complete() || health.healthy.len() < wanted {
+            if !health.is_complete() || health.healthy.len() < desired {
                 continue;
             }
-            let crowd = crowd(view, shard, None);
+            let crowd = replicas_per_zone(view, shard, None);
             let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
             let holders = shard.replicas.keys();
             for from in holders.filter_map(|peer| facts.eligible.get(peer)) {
@@ -226,7 +231,7 @@ impl<'a> Balancer<'_, 'a> {
         candidate: &Candidate<'a>,
         order: &Order<'a>,
     ) -> Option<Target> {
-        let (facts, size) = (&self.builder.facts, candidate.size);
+        let (facts, size) = (&self.builder.counts, candidate.size);
         let from = facts.eligible.get(&candidate.from)?;
         let in_collection = |peer| facts.of_collection(candidate.collection, peer);
         for to in order.get(&candidate.zone)? {
@@ -235,29 +240,29 @@ impl<'a> Balancer<'_, 'a> {
                 Rule::Collection(_) => {
                     let (most, fewest) = (in_collection(from.peer), in_collection(to.peer));
                     let gain = most.checked_sub(fewest + 2)?;
-                    (u64::from(gain), Purpose::EvenCollection(most, fewest))
+                    (u64::from(gain), Purpose::BalanceCollection(most, fewest))
                 }
                 Rule::Count => {
                     let gain = from.replicas.checked_sub(to.replicas + 2)?;
-                    let purpose = Purpose::EvenCount(from.replicas, to.replicas);
+                    let purpose = Purpose::BalanceCount(from.replicas, to.replicas);
                     (u64::from(gain), purpose)
                 }
                 Rule::Size => {
                     let balance = self.sizes.as_ref()?;
-                    if !balance.relieves(size, from.peer, to.peer) {
+                    if !balance.move_improves_balance(size, from.peer, to.peer) {
                         return None;
                     }
                     let (most, least) = (balance.load(from.peer), balance.load(to.peer));
                     let weight = balance.weight(size);
                     let gain = weight.min(most.saturating_sub(least).saturating_sub(weight));
-                    (gain, Purpose::EvenSize)
+                    (gain, Purpose::BalanceSize)
                 }
             };
-            let rooms = &self.builder.workload.rooms;
+            let capacities = &self.builder.workload.capacities;
             if !candidate.shard.replicas.contains_key(&to.peer)
                 && (rule != Rule::Count || in_collection(to.peer) < in_collection(from.peer))
                 && (self.sizes.as_ref()).is_none_or(|it| it.tolerates(size, from.peer, to.peer))
-                && (rooms.get(to.peer)?.shortfall(size, Reserve::Ample)).is_none()
+                && (capacities.get(to.peer)?.shortfall(size, Reserve::Ample)).is_none()
             {
                 return Some(Target {
                     peer: to.peer,

@@ -9,31 +9,33 @@ use crate::names::Zone;
 use crate::records::{DrainOrder, DrainReason};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::{blocks, obsolete_drain};
+use crate::repair::guard::{blocks_deployment, obsolete_drain};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 /// Clears the current drain order if it is no longer needed, its task is gone, or ECS has not stopped the task in time.
 pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if view.service.orders_unread.is_some() {
+    if view.service.orders_unreadable.is_some() {
         return false;
     }
-    let Some(leaving) = view.service.orders.leaving.clone() else {
+    let Some(leaving) = view.service.orders.drain.clone() else {
         return false;
     };
     let is_member = view.peers.contains_key(&leaving.peer);
     let seen = is_member || view.service.waiting_tasks.contains_key(&leaving.task);
-    let (age, unseen) = builder.memory.leaving();
+    let (age, unseen) = builder.memory.drain_timers();
     let obsolete_drain = obsolete_drain(builder.settings, view, &leaving);
     let end = obsolete_drain.or(match leaving.released {
         // A drained task that has left Raft does not come back, so the next drain need not wait for the timeout.
-        true if !seen => Some(Purpose::Emptied),
-        _ if !seen && unseen >= builder.settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
-        true if age >= builder.settings.release_timeout => Some(Purpose::NotEnded(age)),
+        true if !seen => Some(Purpose::Drained),
+        _ if !seen && unseen >= builder.settings.unseen_task_timeout => {
+            Some(Purpose::TaskNotSeen(unseen))
+        }
+        true if age >= builder.settings.release_timeout => Some(Purpose::NotStoppedByEcs(age)),
         _ => None,
     });
-    end.is_some_and(|purpose| builder.offer(RepairAction::EndDrain(leaving), purpose))
+    end.is_some_and(|purpose| builder.add_if_allowed(RepairAction::EndDrain(leaving), purpose))
 }
 
 /// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. Tasks that
@@ -41,10 +43,13 @@ pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
 pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let service = &view.service;
-    if service.wanted_revision.is_none() {
+    if service.desired_revision.is_none() {
         return false;
     }
-    if !service.complete || service.orders.leaving.is_some() || service.orders_unread.is_some() {
+    if !service.reached_initial_size
+        || service.orders.drain.is_some()
+        || service.orders_unreadable.is_some()
+    {
         return false;
     }
     let staying: Vec<(PeerId, &Peer)> = view
@@ -55,7 +60,7 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
         .collect();
     let live = view.peers.values().filter(|p| p.is_eligible()).count();
     let old = |p: &Peer| service.is_outdated(&p.details) == Some(true);
-    let too_many = view.limit().is_some_and(|limit| live > limit);
+    let too_many = view.enforced_task_count().is_some_and(|limit| live > limit);
     let any_old = staying.iter().any(|(_, p)| old(p));
     let (why, candidates): (_, Vec<_>) = if too_many && any_old {
         let old = staying.into_iter().filter(|(_, p)| old(p));
@@ -63,27 +68,28 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
     } else if too_many {
         // The desired count is polled from ECS every few seconds, so just after a scale-out a new task briefly looks
         // like a surplus one.
-        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.surplus());
+        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.surplus_for());
         if !left.is_zero() {
-            builder.wait(Waiting::Surplus { left });
+            builder.wait(WaitReason::Surplus { left });
             return false;
         }
         (DrainReason::Surplus, staying)
     } else if replacement_pending(view) {
-        if staying.iter().any(|(_, p)| blocks(view, p)) {
-            builder.wait(Waiting::Successor);
+        if staying.iter().any(|(_, p)| blocks_deployment(view, p)) {
+            builder.wait(WaitReason::ReplacementNotReady);
         }
         return false;
     } else {
         let blocked: Vec<_> = staying
             .into_iter()
-            .filter(|(_, p)| blocks(view, p) && (old(p) || !any_old))
+            .filter(|(_, p)| blocks_deployment(view, p) && (old(p) || !any_old))
             .collect();
         // A task's protection status is only as recent as its last request to ECS.
-        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.blocked());
+        let left = (builder.settings.surplus_delay)
+            .saturating_sub(builder.memory.deployment_blocked_for());
         if !service.at_capacity && !left.is_zero() {
             if !blocked.is_empty() {
-                builder.wait(Waiting::Blocked { left });
+                builder.wait(WaitReason::Blocked { left });
             }
             return false;
         }
@@ -131,7 +137,7 @@ pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
             why,
             released: false,
         };
-        builder.offer(RepairAction::Drain(leaving), Purpose::ToGo(why))
+        builder.add_if_allowed(RepairAction::Drain(leaving), Purpose::TaskMustDrain(why))
     })
 }
 
@@ -141,6 +147,8 @@ fn replacement_pending(view: &ClusterView) -> bool {
     let mut outside = view.service.waiting_tasks.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));
     let peers = || view.peers.values().filter(|peer| peer.is_eligible());
-    let missing = view.limit().is_some_and(|limit| peers().count() < limit);
+    let missing = view
+        .enforced_task_count()
+        .is_some_and(|limit| peers().count() < limit);
     newer || missing || peers().any(|peer| !peer.details.ready)
 }

@@ -12,35 +12,37 @@ use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
 use crate::repair::guard::remaining_after_drain;
 use crate::repair::liveness::Liveness;
+use crate::repair::peer_capacity::{Reserve, Size};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::refusal::Refusal;
-use crate::repair::room::{Reserve, Size};
 use crate::repair::shard_health::{
     ON_EVERY_PEER, ShardHealth, desired_replicas, drain_factor, min_remaining_replicas,
 };
-use crate::repair::shortage::Blocked;
+use crate::repair::shortage::BlockedWork;
 use crate::repair::transfer_limits::Priority;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 /// Moves the draining task's replicas to other peers, then allows ECS to stop it. The task stays in Raft and forwards
 /// requests, because it receives traffic until ECS deregisters it from the load balancer.
 pub(crate) fn drain_task(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    let Some(leaving) = view.service.orders.leaving.clone() else {
+    let Some(leaving) = view.service.orders.drain.clone() else {
         return false;
     };
     let member = view.peers.get(&leaving.peer);
-    if !member.is_some_and(|p| p.leaving && !p.details.ending && p.liveness == Liveness::Alive) {
+    if !member
+        .is_some_and(|p| p.draining && !p.details.is_stopping && p.liveness == Liveness::Alive)
+    {
         return false;
     }
-    let held = builder.facts.on_other_peers.get(&leaving.peer).cloned();
+    let held = builder.counts.on_other_peers.get(&leaving.peer).cloned();
     let held = held.unwrap_or_default();
     if held.is_empty() && !leaving.released {
         let released = DrainOrder {
             released: true,
             ..leaving
         };
-        return builder.offer(RepairAction::LetEcsStop(released), Purpose::Emptied);
+        return builder.add_if_allowed(RepairAction::LetEcsStop(released), Purpose::Drained);
     }
     if leaving.released && !held.is_empty() {
         // Qdrant places the shards of a new collection on any Raft member, including a drained one.
@@ -48,7 +50,10 @@ pub(crate) fn drain_task(builder: &mut PlanBuilder<'_>) -> bool {
             released: false,
             ..leaving
         };
-        return builder.offer(RepairAction::CallBack(again), Purpose::HoldsAgain);
+        return builder.add_if_allowed(
+            RepairAction::RevokeRelease(again),
+            Purpose::HasReplicasAgain,
+        );
     }
     clear(builder, &held, leaving.peer)
 }
@@ -64,7 +69,7 @@ struct Held<'a> {
 
 /// Drops the replicas that are no longer needed, or else moves as many as can be transferred together.
 fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool {
-    let (view, eligible) = (builder.view, &builder.facts.eligible);
+    let (view, eligible) = (builder.view, &builder.counts.eligible);
     // `report_unknowns` has already reported unreadable collections.
     let held = held.iter().filter_map(|name| {
         let collection = view.collection(&name.collection)?;
@@ -72,26 +77,26 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
         Some(Held {
             name,
             shard,
-            factor: drain_factor(view, name, shard, from, collection.factor),
+            factor: drain_factor(view, name, shard, from, collection.replication_factor),
             rest: remaining_after_drain(view, shard, from),
         })
     });
     let (spare, mut needed): (Vec<_>, Vec<_>) =
         held.partition(|it| it.rest >= desired_replicas(it.factor, eligible.len()).max(1));
     let names = |held: &[Held<'_>]| held.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
-    if builder.drop_copies(&names(&spare), from, &Purpose::Leaving) {
+    if builder.drop_replicas(&names(&spare), from, &Purpose::Draining) {
         return true;
     }
-    if builder.workload.unread {
+    if builder.workload.unreadable {
         return false;
     }
     // Largest first, so that small replicas fill the gaps instead of taking the room that a large one needs.
     needed.sort_by_key(|it| Reverse(Size::of(it.shard).unwrap_or_default().disk));
     let sizes = needed.iter().filter_map(|it| Size::of(it.shard));
     let total = sizes.fold(Size::default(), Size::plus);
-    let is_tight = !builder.workload.rooms.all_have_room_for(total);
-    needed.retain(|it| builder.has_room() && has_no_target(builder, it, from, is_tight));
-    if !builder.chosen.is_empty() {
+    let is_tight = !builder.workload.capacities.all_have_capacity_for(total);
+    needed.retain(|it| builder.has_capacity() && has_no_target(builder, it, from, is_tight));
+    if !builder.actions.is_empty() {
         return true;
     }
     // If no peer can take a replica, drop it as long as enough remain for the final cluster size.
@@ -100,11 +105,11 @@ fn clear(builder: &mut PlanBuilder<'_>, held: &[ShardRef], from: PeerId) -> bool
         (needed.into_iter()).partition(|it| it.rest >= desired_replicas(it.factor, most).max(1));
     for it in stuck {
         let reserve = Reserve::for_drain(it.shard);
-        if (builder.places(it.name, it.shard, Some(from), reserve)).is_empty() {
-            builder.no_place(Blocked::Drain, it.name, it.shard, reserve);
+        if (builder.candidate_targets(it.name, it.shard, Some(from), reserve)).is_empty() {
+            builder.report_no_target(BlockedWork::Drain, it.name, it.shard, reserve);
         }
     }
-    builder.drop_copies(&names(&spare), from, &Purpose::Leaving)
+    builder.drop_replicas(&names(&spare), from, &Purpose::Draining)
 }
 
 /// Tries to move the replica to the best peer, and returns true if no peer accepts it. It waits for a busy peer unless
@@ -121,12 +126,12 @@ fn has_no_target(
     let healthy = ShardHealth::of(builder.view, held.shard).healthy;
     if healthy.is_empty() {
         // If the shard has no healthy replica, keep this one even though it is unhealthy.
-        builder.wait(Waiting::Refused {
+        builder.wait(WaitReason::Refused {
             action: RepairAction::DropReplica {
                 shard: name.clone(),
                 peer: from,
             },
-            why: Refusal::LastCopy(name.clone()),
+            why: Refusal::LastReplica(name.clone()),
         });
     }
     // An unhealthy replica cannot be moved: another step creates a replacement, and then this one is dropped.
@@ -135,15 +140,15 @@ fn has_no_target(
     }
     let mut busy = false;
     let reserve = Reserve::for_drain(held.shard);
-    for place in builder.places(name, held.shard, Some(from), reserve) {
+    for place in builder.candidate_targets(name, held.shard, Some(from), reserve) {
         let to = place.peer;
         if builder.can_transfer(name, from, to, Priority::Yielding) {
             let shard = name.clone();
             let action = RepairAction::MoveReplica { shard, from, to };
             let strands_others = is_tight && builder.strands_others(&action);
             if !strands_others
-                && (builder.offer(action, Purpose::Leaving)
-                    || builder.awaits_room(held.shard, to, reserve))
+                && (builder.add_if_allowed(action, Purpose::Draining)
+                    || builder.awaits_capacity(held.shard, to, reserve))
             {
                 return false;
             }

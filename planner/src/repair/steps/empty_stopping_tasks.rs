@@ -6,9 +6,9 @@ use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{has_healthy_replica, has_replacement_on};
+use crate::repair::peer_capacity::Reserve;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::room::Reserve;
-use crate::repair::shortage::Blocked;
+use crate::repair::shortage::BlockedWork;
 use crate::repair::transfer_limits::Priority;
 
 pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
@@ -24,21 +24,22 @@ pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
 
 fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     let held: Vec<ShardRef> = builder
-        .facts
+        .counts
         .on_other_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     if held.is_empty() {
-        return builder.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
+        return builder
+            .add_if_allowed(RepairAction::RemoveStoppingPeer { peer }, Purpose::Stopping);
     }
-    if builder.drop_copies(&held, peer, &Purpose::Ending) {
+    if builder.drop_replicas(&held, peer, &Purpose::Stopping) {
         return true;
     }
     let (moves, reserve) = to_move(builder.view, &held, peer);
     let mut chosen = false;
     for shard in moves {
-        chosen |= builder.has_room() && move_replica(builder, shard, peer, reserve);
+        chosen |= builder.has_capacity() && move_replica(builder, shard, peer, reserve);
     }
     chosen
 }
@@ -60,11 +61,11 @@ fn to_move<'a>(
     if !only.is_empty() {
         only.retain(|name| {
             view.collection(&name.collection)
-                .is_some_and(|it| it.factor <= 1)
+                .is_some_and(|it| it.replication_factor <= 1)
         });
         return (only, Reserve::Margin);
     }
-    let is_best = |shard| !has_replacement_on(view, shard, from, |peer| !peer.details.ending);
+    let is_best = |shard| !has_replacement_on(view, shard, from, |peer| !peer.details.is_stopping);
     let best = held
         .iter()
         .filter(|name| view.shard(name).is_some_and(is_best));
@@ -84,16 +85,16 @@ fn move_replica(
     let waits = view
         .peers
         .get(&from)
-        .is_some_and(|member| member.details.lingers == Some(false));
+        .is_some_and(|member| member.details.is_lingering == Some(false));
     let Some(shard) = view.shard(name) else {
         return false;
     };
-    if !waits || builder.workload.unread || builder.is_transferring(name) {
+    if !waits || builder.workload.unreadable || builder.is_transferring(name) {
         return false;
     }
-    let places = builder.places(name, shard, Some(from), reserve);
+    let places = builder.candidate_targets(name, shard, Some(from), reserve);
     if places.is_empty() {
-        builder.no_place(Blocked::Drain, name, shard, reserve);
+        builder.report_no_target(BlockedWork::Drain, name, shard, reserve);
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
@@ -102,6 +103,6 @@ fn move_replica(
             to: place.peer,
         };
         builder.can_transfer(name, from, place.peer, Priority::Urgent)
-            && builder.offer(action, Purpose::Ending)
+            && builder.add_if_allowed(action, Purpose::Stopping)
     })
 }

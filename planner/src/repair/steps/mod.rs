@@ -5,11 +5,11 @@ mod admit_tasks;
 mod balance_load;
 mod choose_task_to_drain;
 mod drain_task;
-mod drop_extra_copies;
+mod drop_extra_replicas;
 mod empty_stopping_tasks;
 mod raise_replication_factor;
 mod remove_dead_peers;
-mod replace_missing_copies;
+mod replace_missing_replicas;
 mod report_unknowns;
 mod spread_over_zones;
 mod stream_to_older_qdrant;
@@ -31,11 +31,11 @@ pub(crate) const ALL: [Step; 18] = [
     choose_task_to_drain::follow_drain_order,
     admit_tasks::withdraw_permission,
     admit_tasks::admit_next_task,
-    replace_missing_copies::replicate_single_copies,
+    replace_missing_replicas::replicate_single_replicas,
     admit_tasks::permit_quarantine,
     drain_task::drain_task,
-    replace_missing_copies::replace_missing_copies,
-    drop_extra_copies::drop_extra_copies,
+    replace_missing_replicas::replace_missing_replicas,
+    drop_extra_replicas::drop_extra_replicas,
     admit_tasks::permit_next_ready_task,
     choose_task_to_drain::choose_task_to_drain,
     spread_over_zones::spread_over_zones,

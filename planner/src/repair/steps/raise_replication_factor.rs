@@ -6,23 +6,26 @@ use crate::repair::plan_builder::PlanBuilder;
 
 pub(crate) fn raise_replication_factors(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    let Some(wanted) = builder.settings.wanted_factor else {
+    let Some(desired) = builder.settings.desired_factor else {
         return false;
     };
     // Cap the factor at the number of tasks; it is raised again after a scale-out.
     let tasks = view
-        .wanted_tasks
+        .desired_tasks
         .unwrap_or(0)
-        .max(builder.facts.eligible.len());
-    let factor = wanted.min(u32::try_from(tasks).unwrap_or(u32::MAX));
-    for (name, c) in view.known().filter(|(_, c)| c.factor < factor) {
-        let action = RepairAction::RaiseFactor {
+        .max(builder.counts.eligible.len());
+    let factor = desired.min(u32::try_from(tasks).unwrap_or(u32::MAX));
+    for (name, c) in view
+        .readable_collections()
+        .filter(|(_, c)| c.replication_factor < factor)
+    {
+        let action = RepairAction::RaiseReplicationFactor {
             collection: name.clone(),
             factor,
         };
-        if builder.has_room() {
-            builder.offer(action, Purpose::FactorTooLow(c.factor));
+        if builder.has_capacity() {
+            builder.add_if_allowed(action, Purpose::FactorTooLow(c.replication_factor));
         }
     }
-    !builder.chosen.is_empty()
+    !builder.actions.is_empty()
 }

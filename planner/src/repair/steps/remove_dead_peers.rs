@@ -12,7 +12,7 @@ use crate::repair::cluster_view::Peer;
 use crate::repair::guard::{has_healthy_replica, is_permanently_lost};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::refusal::Refusal;
-use crate::repair::waiting::Waiting;
+use crate::repair::wait_reason::WaitReason;
 
 pub(crate) fn remove_dead_peers(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
@@ -30,26 +30,28 @@ pub(crate) fn remove_dead_peers(builder: &mut PlanBuilder<'_>) -> bool {
 
 fn remove_dead_peer(builder: &mut PlanBuilder<'_>, peer: PeerId, member: &Peer) -> bool {
     let held = builder
-        .facts
+        .counts
         .on_other_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     let (last, spare): (Vec<ShardRef>, Vec<ShardRef>) =
         held.into_iter().partition(|shard| is_last(builder, shard));
-    if builder.drop_copies(&spare, peer, &Purpose::HolderDead) {
+    if builder.drop_replicas(&spare, peer, &Purpose::HolderDead) {
         return true;
     }
     match (spare.is_empty(), last.is_empty(), member.voter) {
-        (true, true, true) => builder.offer(RepairAction::RemovePeer { peer }, Purpose::PeerDead),
+        (true, true, true) => {
+            builder.add_if_allowed(RepairAction::RemovePeer { peer }, Purpose::PeerDead)
+        }
         (true, true, false) => {
-            builder.offer(RepairAction::RemoveLearner { peer }, Purpose::PeerDead)
+            builder.add_if_allowed(RepairAction::RemoveLearner { peer }, Purpose::PeerDead)
         }
         (_, false, _) => {
             let removal = RepairAction::RemoveLostPeer { peer };
             handle_last_replicas(builder, peer, last, removal, spare.is_empty())
         }
-        // `drop_copies` has already recorded why the replicas cannot be dropped.
+        // `drop_replicas` has already recorded why the replicas cannot be dropped.
         (false, true, _) => false,
     }
 }
@@ -58,7 +60,7 @@ fn remove_dead_peer(builder: &mut PlanBuilder<'_>, peer: PeerId, member: &Peer) 
 pub(crate) fn forget_unlisted_peers(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let unlisted: Vec<(PeerId, Vec<ShardRef>)> = builder
-        .facts
+        .counts
         .on_other_peers
         .iter()
         .filter(|(peer, _)| !view.peers.contains_key(peer))
@@ -68,7 +70,7 @@ pub(crate) fn forget_unlisted_peers(builder: &mut PlanBuilder<'_>) -> bool {
         held.retain(|shard| is_last(builder, shard));
         let action = RepairAction::ForgetUnlisted { peer };
         match held.is_empty() {
-            true => builder.offer(action, Purpose::NotListed),
+            true => builder.add_if_allowed(action, Purpose::NotListed),
             false => handle_last_replicas(builder, peer, held, action, true),
         }
     })
@@ -99,31 +101,31 @@ fn handle_last_replicas(
         }
     }
     if !longest.is_zero() {
-        builder.wait(Waiting::LastCopies {
+        builder.wait(WaitReason::LastReplicas {
             peer,
             shards: last.clone(),
             left: longest,
         });
     }
     let lost = last.iter().filter(|shard| {
-        !builder.view.losses.contains(*shard)
+        !builder.view.lost_shards.contains(*shard)
             && is_permanently_lost(builder.settings, builder.view, shard, peer).is_ok()
     });
     let shards = lost.cloned().collect::<std::collections::BTreeSet<_>>();
     if !shards.is_empty() {
         let action = RepairAction::RecordLoss { peer, shards };
-        if builder.offer(action, Purpose::LossIsFinal) {
+        if builder.add_if_allowed(action, Purpose::LossIsFinal) {
             return true;
         }
     }
     match refused.pop() {
         Some(why) => {
-            builder.wait(Waiting::Refused {
+            builder.wait(WaitReason::Refused {
                 action: removal,
                 why,
             });
             false
         }
-        None => longest.is_zero() && alone && builder.offer(removal, Purpose::LossIsFinal),
+        None => longest.is_zero() && alone && builder.add_if_allowed(removal, Purpose::LossIsFinal),
     }
 }

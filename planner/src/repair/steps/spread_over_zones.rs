@@ -7,22 +7,22 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
+use crate::repair::peer_capacity::Reserve;
 use crate::repair::placement::closest_fit;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::room::Reserve;
-use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
-use crate::repair::shortage::Blocked;
+use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};
+use crate::repair::shortage::BlockedWork;
 use crate::repair::transfer_limits::Priority;
 
 /// Moves replicas out of zones that have at least two more replicas of a shard than another. It only moves healthy,
 /// fully replicated shards, and only between known zones.
 pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if builder.drain_pending() || builder.queued || builder.workload.unread {
+    if builder.drain_pending() || builder.awaits_transfer || builder.workload.unreadable {
         return false;
     }
     let mut zones: Vec<&Zone> = builder
-        .facts
+        .counts
         .eligible
         .values()
         .filter_map(|s| s.zone)
@@ -30,10 +30,14 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     zones.sort_unstable();
     zones.dedup();
     let mut allowed = None;
-    for (name, collection) in view.known().filter(|(_, c)| c.busy_with.is_none()) {
-        let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
+    for (name, collection) in view
+        .readable_collections()
+        .filter(|(_, c)| c.busy_with.is_none())
+    {
+        let desired =
+            desired_replicas(collection.replication_factor, builder.counts.eligible.len());
         for (id, shard) in &collection.shards {
-            let crowd = crowd(view, shard, None);
+            let crowd = replicas_per_zone(view, shard, None);
             let most = crowd.iter().filter(|(zone, _)| zone.is_some());
             let most = most.map(|(_, replicas)| *replicas).max().unwrap_or(0);
             let of = |zone: &Zone| crowd.get(&Some(zone)).copied().unwrap_or(0);
@@ -41,11 +45,11 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
-            if !health.is_complete() || health.healthy.len() < wanted {
+            if !health.is_complete() || health.healthy.len() < desired {
                 continue;
             }
-            if !builder.has_room() || !*allowed.get_or_insert_with(|| builder.may_rebalance()) {
-                return !builder.chosen.is_empty();
+            if !builder.has_capacity() || !*allowed.get_or_insert_with(|| builder.may_rebalance()) {
+                return !builder.actions.is_empty();
             }
             let shard_name = ShardRef {
                 collection: name.clone(),
@@ -54,7 +58,7 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
             spread(builder, &shard_name, shard, &crowd);
         }
     }
-    !builder.chosen.is_empty()
+    !builder.actions.is_empty()
 }
 
 /// Plans the best move of this shard, or waits for it: any other would have to be corrected by rebalancing.
@@ -72,27 +76,29 @@ fn spread(
         (of(into) + 2 <= of(out)).then_some((out, into))
     };
     let holders = crowded_first(builder, name, shard, crowd);
-    let places = builder.places(name, shard, None, Reserve::Normal);
+    let places = builder.candidate_targets(name, shard, None, Reserve::Normal);
     for from in holders.iter().copied() {
         for to in places.iter().map(|place| place.peer) {
             let Some((out, into)) = improves(from, to) else {
                 continue;
             };
-            let purpose = Purpose::Spread {
+            let purpose = Purpose::SpreadOverZones {
                 from: out.clone(),
                 to: into.clone(),
             };
             let shard = name.clone();
             if !builder.can_transfer(name, from, to, Priority::Yielding)
-                || builder.offer(RepairAction::MoveReplica { shard, from, to }, purpose)
+                || builder.add_if_allowed(RepairAction::MoveReplica { shard, from, to }, purpose)
             {
                 return;
             }
         }
     }
     let helps = |to: PeerId| holders.iter().any(|from| improves(*from, to).is_some());
-    if let Some(shortfall) = closest_fit(&builder.workload.rooms, shard, Reserve::Normal, helps) {
-        builder.no_room(Blocked::Spread, name, shard, shortfall);
+    if let Some(shortfall) =
+        closest_fit(&builder.workload.capacities, shard, Reserve::Normal, helps)
+    {
+        builder.report_no_capacity(BlockedWork::Spread, name, shard, shortfall);
     }
 }
 
@@ -114,11 +120,11 @@ pub(super) fn crowded_first(
 }
 
 fn load(builder: &PlanBuilder<'_>, collection: &CollectionName, peer: PeerId) -> (u32, u32, u64) {
-    let candidate = builder.facts.eligible.get(&peer);
+    let candidate = builder.counts.eligible.get(&peer);
     let (replicas, bytes) =
         candidate.map_or((0, 0), |candidate| (candidate.replicas, candidate.bytes));
     (
-        builder.facts.of_collection(collection, peer),
+        builder.counts.of_collection(collection, peer),
         replicas,
         bytes,
     )

@@ -9,7 +9,7 @@ use crate::repair::transfer_method::is_snapshot_to_older_version;
 
 pub(crate) fn stream_to_older_qdrant(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    for (name, collection) in view.known() {
+    for (name, collection) in view.readable_collections() {
         let too_new = collection.transfers.iter();
         for transfer in too_new.filter(|transfer| is_snapshot_to_older_version(view, transfer)) {
             let action = RepairAction::RestartTransfer {
@@ -20,7 +20,7 @@ pub(crate) fn stream_to_older_qdrant(builder: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            if builder.offer(action, Purpose::TargetOlder) {
+            if builder.add_if_allowed(action, Purpose::TargetOlder) {
                 return true;
             }
         }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::ids::{PeerId, TaskId};
-use crate::observation::{Child, Observation, Probe};
+use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::NodeReport;
 use crate::settings::Settings;
@@ -30,7 +30,7 @@ const GRACE_WAITS_IN_DOUBT: u32 = 4;
 /// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
 #[derive(Clone, Debug, Default)]
 pub struct SharedShutdown {
-    silent: BTreeMap<PeerId, Duration>,
+    unreachable: BTreeMap<PeerId, Duration>,
     serving: BTreeMap<PeerId, Duration>,
 }
 
@@ -72,16 +72,16 @@ pub struct Participants {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SharedBackupDecision {
     /// This task makes the backup with these participants.
-    Make(Participants),
+    MakeBackup(Participants),
     /// A precondition is not met yet.
     Wait(SharedBackupWaits),
     /// This peer has been removed from the cluster after all, so the cluster no longer needs its data.
-    Out,
+    RemovedFromCluster,
     /// The given member keeps serving clients, so the cluster is not shutting down and needs no final backup.
-    GoesOn(PeerId),
+    ClusterContinues(PeerId),
     /// The only other peer is dead, so there is no quorum. This peer backs up as much as it can on its own. Holds this
     /// peer's id.
-    Left(PeerId),
+    OnlyOtherPeerDead(PeerId),
 }
 
 /// What the shared final backup is waiting for.
@@ -89,37 +89,39 @@ pub enum SharedBackupDecision {
 pub enum SharedBackupWaits {
     /// The local Qdrant has not responded since its restart.
     #[display("the local Qdrant has not responded since its restart")]
-    Starts,
+    QdrantStarting,
     /// This node is not the leader, and only the leader makes the backup.
     #[display("the local Qdrant is not the leader")]
     NotOurs,
     /// Clients may still be able to write to the given peer.
     #[display("clients may still reach peer {_0}")]
-    Open(PeerId),
+    PeerOpenToClients(PeerId),
     /// The given peer is not responding yet.
     #[display("peer {_0} is not responding")]
-    Silent(PeerId),
+    Unreachable(PeerId),
 }
 
 impl SharedShutdown {
     /// Decides what this task does next. `passed` is the time since the previous call, and `own` describes this node at
     /// the time the others were probed.
-    pub fn verdict(
+    pub fn decide(
         &mut self,
         settings: &Settings,
-        seen: &Observation,
+        observation: &Observation,
         own: ClosedNode,
         passed: Duration,
     ) -> SharedBackupDecision {
-        let us = seen.peer_id();
-        if us.is_some_and(|us| is_out_of_cluster(settings, seen, us)) || is_removed(&seen.child) {
-            return SharedBackupDecision::Out;
+        let us = observation.peer_id();
+        if us.is_some_and(|us| is_out_of_cluster(settings, observation, us))
+            || is_removed(&observation.qdrant_process)
+        {
+            return SharedBackupDecision::RemovedFromCluster;
         }
-        let others: BTreeMap<PeerId, &NodeReport> = other_members(settings, seen)
+        let others: BTreeMap<PeerId, &NodeReport> = other_members(settings, observation)
             .filter_map(|report| Some((report.peer_id?, report)))
             .collect();
         // Include members that the local Qdrant does not list, because they may be joining.
-        let serves = |report: &&NodeReport| report.details.ready && !report.details.ending;
+        let serves = |report: &&NodeReport| report.details.ready && !report.details.is_stopping;
         let serving = others.iter().filter(|(_, report)| serves(report));
         self.serving = count(&self.serving, serving.map(|(peer, _)| *peer), passed);
         let grace_period = short_wait(settings) * GRACE_WAITS;
@@ -128,53 +130,54 @@ impl SharedShutdown {
             .iter()
             .find(|(_, so_far)| **so_far >= grace_period)
         {
-            return SharedBackupDecision::GoesOn(*peer);
+            return SharedBackupDecision::ClusterContinues(*peer);
         }
-        let Child::Running(Observed::Known(qdrant)) = &seen.child else {
-            return SharedBackupDecision::Wait(SharedBackupWaits::Starts);
+        let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
+            return SharedBackupDecision::Wait(SharedBackupWaits::QdrantStarting);
         };
         let us = qdrant.peer_id;
-        let silent = qdrant.peers.iter().copied();
-        let silent = silent.filter(|peer| *peer != us && !others.contains_key(peer));
-        self.silent = count(&self.silent, silent, passed);
+        let unreachable = qdrant.peers.iter().copied();
+        let unreachable = unreachable.filter(|peer| *peer != us && !others.contains_key(peer));
+        self.unreachable = count(&self.unreachable, unreachable, passed);
         let doubt = |probe: &Probe| matches!(probe, Probe::Inconclusive(_) | Probe::NotProbed(_));
-        let grace_period = match seen.peers.values().any(doubt) {
+        let grace_period = match observation.peers.values().any(doubt) {
             true => short_wait(settings) * GRACE_WAITS_IN_DOUBT,
             false => grace_period,
         };
         // A task that has never been ready gets no traffic from the load balancer.
-        let is_new = |report: &NodeReport| !report.details.ready && !report.details.ending;
+        let is_new = |report: &NodeReport| !report.details.ready && !report.details.is_stopping;
         let mut others_open = others
             .iter()
-            .filter(|(_, report)| report.details.shut.is_none() && !is_new(report));
+            .filter(|(_, report)| report.details.closed_for.is_none() && !is_new(report));
         // Check for peers that still accept clients first: they block the backup whichever node is the leader.
         if let Some((peer, _)) = others_open.next() {
-            return SharedBackupDecision::Wait(SharedBackupWaits::Open(*peer));
+            return SharedBackupDecision::Wait(SharedBackupWaits::PeerOpenToClients(*peer));
         }
-        if !qdrant.leads || qdrant.commits == Some(false) {
+        if !qdrant.is_leader || qdrant.can_commit == Some(false) {
             // With two peers, the other may have committed its own removal and exited before this one learned of it.
             // With more peers, the others may have committed changes that are unknown here.
             let of_two = qdrant.peers.len() == 2 && others.is_empty();
-            let dead = !self.silent.is_empty() && self.silent.values().all(|s| *s >= grace_period);
+            let dead = !self.unreachable.is_empty()
+                && self.unreachable.values().all(|s| *s >= grace_period);
             return match of_two && dead {
-                true => SharedBackupDecision::Left(us),
+                true => SharedBackupDecision::OnlyOtherPeerDead(us),
                 false => SharedBackupDecision::Wait(SharedBackupWaits::NotOurs),
             };
         }
         let mut peers = BTreeMap::from([(us, own)]);
         let mut absent = BTreeSet::new();
         for (peer, report) in others {
-            match report.details.shut {
+            match report.details.closed_for {
                 None => drop(absent.insert(peer)),
-                Some(_) if !report.serves => {
-                    return SharedBackupDecision::Wait(SharedBackupWaits::Silent(peer));
+                Some(_) if !report.is_serving => {
+                    return SharedBackupDecision::Wait(SharedBackupWaits::Unreachable(peer));
                 }
                 Some(since) => {
                     let shut = ClosedNode {
                         task: report.task.clone(),
                         uri: report.uri.clone(),
                         since: Duration::from_millis(since),
-                        repository: report.details.repository,
+                        repository: report.details.supports_repository,
                         write_fence: report.details.write_fence,
                     };
                     peers.insert(peer, shut);
@@ -182,21 +185,21 @@ impl SharedShutdown {
             }
         }
         if let Some((peer, _)) = self
-            .silent
+            .unreachable
             .iter()
             .find(|(_, so_far)| **so_far < grace_period)
         {
-            return SharedBackupDecision::Wait(SharedBackupWaits::Silent(*peer));
+            return SharedBackupDecision::Wait(SharedBackupWaits::Unreachable(*peer));
         }
-        absent.extend(self.silent.keys());
-        SharedBackupDecision::Make(Participants { peers, absent })
+        absent.extend(self.unreachable.keys());
+        SharedBackupDecision::MakeBackup(Participants { peers, absent })
     }
 }
 
 /// Whether the local Qdrant has applied its own removal: it lists no other peers and its consensus has stopped.
-fn is_removed(child: &Child) -> bool {
+fn is_removed(child: &QdrantProcess) -> bool {
     match child {
-        Child::Running(Observed::Known(qdrant)) => {
+        QdrantProcess::Running(Observed::Known(qdrant)) => {
             qdrant.consensus_stopped && qdrant.peers.iter().all(|peer| *peer == qdrant.peer_id)
         }
         _ => false,

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
-use entrypoint::restore::request::Ask;
+use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::ids::BackupId;
 use reqwest::Method;
 
@@ -103,12 +103,12 @@ async fn restore_and_compare(
 ) -> Result<Vec<Failure>, Failure> {
     let world = clients.world;
     let began = world.timeline.now() - age(backup).as_secs_f64();
-    let ask = Ask {
+    let ask = RestoreRequest {
         owner: "rehearsal".into(),
         backup: Some(backup),
         collection: Some(target.collection.as_str().into()),
         new_name: Some(name.into()),
-        ..Ask::default()
+        ..RestoreRequest::default()
     };
     let job = restores::ask(&*world.leader()?, &ask).await?;
     if let Err(mut failure) = finished(world, &job).await {

@@ -19,7 +19,7 @@ use crate::backup::inventory::{Inventory, RequestState};
 use crate::backup::{BackupStore, OPEN};
 use crate::restore::request::RestoreRequests;
 use crate::restore::sources::RestoreSources;
-use crate::runtime::status::SharedStatus;
+use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, FaultyStore, Gate};
 use crate::store::{DirectoryStore, Op};
 
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(in crate::api::control_port) struct Task {
     pub base: String,
-    pub status: watch::Sender<SharedStatus>,
+    pub status: watch::Sender<SharedState>,
     directory: TempDir,
     store: Arc<FaultyStore>,
     inventory: Inventory,

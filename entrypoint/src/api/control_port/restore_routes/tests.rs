@@ -77,13 +77,13 @@ fn join(task: &Task, peer: u64) {
             id: leader,
             uri: "http://127.0.0.1:6335".to_owned(),
         }];
-        status.seen.raft = Some(Raft {
+        status.observations.raft = Some(Raft {
             term: 1,
-            commit: 9,
+            commit_index: 9,
             committed: Instant::now(),
             pending: 0,
             leader: Some(leader),
-            failing: 0,
+            failing_peers: 0,
         });
     });
 }
@@ -99,7 +99,7 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
         (200, &json!([{"name": "notes", "points": 120}])),
         "{dry_run}"
     );
-    assert!(serde_json::from_value::<Answer>(dry_run).is_ok());
+    assert!(serde_json::from_value::<RestoreResponse>(dry_run).is_ok());
     assert_eq!(
         task.send(START, replace("dryrun", json!(true))).await.0,
         422

@@ -356,7 +356,7 @@ fn pax_headers_name_and_size_the_next_entry() {
     );
     assert!(matches!(
         fault(&with_pax("13 path=/etc\n")),
-        Fault::Name { .. }
+        Fault::InvalidName { .. }
     ));
     for bad in [
         "14 path=othe\n",

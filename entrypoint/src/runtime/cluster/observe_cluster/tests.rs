@@ -10,7 +10,7 @@ impl Default for CommittedState {
             paused: None,
             orders: Observed::Known(ControllerOrders::default()),
             cluster_identity: None,
-            remembered: BTreeSet::new(),
+            cached_params: BTreeSet::new(),
         }
     }
 }
@@ -43,9 +43,9 @@ fn lost(collection: &str, shard: u32) -> ShardRef {
 pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
     ClusterView {
         local_peer: PeerId(1),
-        commits: Observed::Known(true),
+        can_commit: Observed::Known(true),
         paused: None,
-        wanted_tasks: None,
+        desired_tasks: None,
         peers: [(
             PeerId(1),
             crate::runtime::cluster::local_peer(&"t".into(), None, "", NodeDetails::default()),
@@ -53,7 +53,7 @@ pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
         .into(),
         age: Duration::ZERO,
         collections,
-        losses: BTreeSet::new(),
+        lost_shards: BTreeSet::new(),
         service: ServiceView::default(),
     }
 }
@@ -105,7 +105,7 @@ fn a_replica_in_an_unknown_state_never_reaches_the_resync_timeout() {
         let replicas = &seen.shards[&ShardId(0)].replicas;
         assert_eq!(replicas[&PeerId(2)].inactive_for, Duration::ZERO);
         assert_eq!(replicas[&PeerId(3)].inactive_for, hour * hours);
-        timers = running.end();
+        timers = running.finish();
     }
 }
 
@@ -171,8 +171,8 @@ fn a_shard_is_lost_until_it_is_active_or_its_collection_is_deleted() {
         "the shard has an Active replica"
     );
     assert!(!still_lost(&known, &lost("deleted", 0)));
-    let unread = view(Observed::Known([(name(), unknown())].into()));
-    assert!(still_lost(&unread, &lost("c", 1)));
+    let unreadable = view(Observed::Known([(name(), unknown())].into()));
+    assert!(still_lost(&unreadable, &lost("c", 1)));
     assert!(still_lost(
         &view(Observed::Unknown("it hangs".to_owned())),
         &lost("c", 1)

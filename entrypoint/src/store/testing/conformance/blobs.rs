@@ -7,7 +7,7 @@ use std::thread;
 use super::{Case, Opener};
 use crate::store::testing::key;
 use crate::store::{
-    Created, Listed, MAX_VALUE, Prefix, Store, StoreError, Stored, read_through, sha256,
+    Created, ListedBlob, MAX_VALUE, Prefix, Store, StoreError, StoredBlob, read_through, sha256,
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -39,7 +39,7 @@ fn bytes(length: usize) -> Vec<u8> {
     (0..length).map(next).collect()
 }
 
-fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<Stored, StoreError> {
+fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<StoredBlob, StoreError> {
     let mut writer = store.begin(&key(name))?;
     // Use an odd chunk size, so that writes do not align with the store's part or window boundaries.
     for part in content.chunks(70_001) {
@@ -48,7 +48,7 @@ fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<Stored, StoreE
     writer.finish()
 }
 
-fn read(store: &dyn Store, name: &str) -> Option<(Stored, Vec<u8>)> {
+fn read(store: &dyn Store, name: &str) -> Option<(StoredBlob, Vec<u8>)> {
     let mut reader = store.blob(&key(name)).unwrap()?;
     let size = reader.size();
     let mut content = Vec::new();
@@ -63,7 +63,7 @@ fn read(store: &dyn Store, name: &str) -> Option<(Stored, Vec<u8>)> {
 
 fn list(store: &dyn Store, prefix: &Prefix) -> Vec<(String, u64)> {
     let mut found = Vec::new();
-    let each = &mut |Listed { key, size }: Listed| {
+    let each = &mut |ListedBlob { key, size }: ListedBlob| {
         found.push((key.to_string(), size));
         ControlFlow::Continue(())
     };
@@ -73,7 +73,7 @@ fn list(store: &dyn Store, prefix: &Prefix) -> Vec<(String, u64)> {
 }
 
 fn is_taken(error: &StoreError) -> bool {
-    matches!(error, StoreError::AlreadyExists { .. }) && !error.is_unclear()
+    matches!(error, StoreError::AlreadyExists { .. }) && !error.may_have_succeeded()
 }
 
 fn nothing_at_first(open: &Opener) {
@@ -171,7 +171,7 @@ fn never_replaced(open: &Opener) {
 fn one_winner(open: &Opener) {
     const WRITERS: usize = 6;
     let start = Barrier::new(WRITERS);
-    let all: Vec<Result<Stored, StoreError>> = thread::scope(|scope| {
+    let all: Vec<Result<StoredBlob, StoreError>> = thread::scope(|scope| {
         let threads: Vec<_> = (0..WRITERS)
             .map(|me| {
                 let (start, store) = (&start, open());

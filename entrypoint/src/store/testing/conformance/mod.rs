@@ -244,7 +244,7 @@ fn values_are_bounded(open: &Opener) {
     let (fits, big) = (vec![7; MAX_VALUE], vec![7; MAX_VALUE + 1]);
     let refused = |error: StoreError| {
         assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
-        assert!(!error.is_unclear());
+        assert!(!error.may_have_succeeded());
     };
     refused(store.create(&key("big"), &big).unwrap_err());
     refused(store.put(&key("big"), &big).unwrap_err());
@@ -270,7 +270,7 @@ fn hidden_success(open: &Opener) {
     let (one, two) = (FaultyStore::new(open()), open());
     let claim = key("claim.json");
     one.inject(Op::Create, Fault::ErrorAfter);
-    assert!(one.create(&claim, b"one").unwrap_err().is_unclear());
+    assert!(one.create(&claim, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
         Created::Exists(b"one".to_vec())
@@ -280,7 +280,7 @@ fn hidden_success(open: &Opener) {
     let lost = key("lost.json");
     one.inject(Op::Create, Fault::ErrorAfter);
     assert_eq!(two.create(&lost, b"two").unwrap(), Created::Ours);
-    assert!(one.create(&lost, b"one").unwrap_err().is_unclear());
+    assert!(one.create(&lost, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(
         one.create(&lost, b"one").unwrap(),
         Created::Exists(b"two".to_vec())
@@ -310,7 +310,7 @@ fn late_write_loses(open: &Opener) {
     let (one, two) = (FaultyStore::new(open()), open());
     let (claim, gate) = (key("claim.json"), Gate::default());
     one.inject(Op::Create, Fault::LandsLate(gate.clone()));
-    assert!(one.create(&claim, b"one").unwrap_err().is_unclear());
+    assert!(one.create(&claim, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(two.create(&claim, b"two").unwrap(), Created::Ours);
     gate.open();
     gate.wait_for_passage();
@@ -325,7 +325,7 @@ fn late_write_lands(open: &Opener) {
     let (one, two) = (FaultyStore::new(open()), open());
     let (claim, gate) = (key("claim.json"), Gate::default());
     one.inject(Op::Create, Fault::LandsLate(gate.clone()));
-    assert!(one.create(&claim, b"one").unwrap_err().is_unclear());
+    assert!(one.create(&claim, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(two.read(&claim).unwrap(), None);
     gate.open();
     gate.wait_for_passage();
@@ -342,7 +342,10 @@ fn read_only_reads(open: &Opener) {
     assert_eq!(store.create(&claim, b"one").unwrap(), Created::Ours);
     store.set_read_only(true);
     let error = store.put(&claim, b"two").unwrap_err();
-    assert!(error.is_read_only() && !error.is_unclear(), "{error:?}");
+    assert!(
+        error.is_read_only() && !error.may_have_succeeded(),
+        "{error:?}"
+    );
     assert_eq!(store.read(&claim).unwrap().as_deref(), Some(&b"one"[..]));
     store.set_read_only(false);
     store.put(&claim, b"two").unwrap();

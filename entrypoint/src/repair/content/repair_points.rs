@@ -1,0 +1,217 @@
+//! Acts on the points that differ in one page: saves the values that may be lost, and overwrites the outvoted ones.
+//!
+//! Qdrant has no compare-and-swap, so an overwrite can undo a client's concurrent write on this replica. The majority
+//! is never written to, so it keeps that write. Each page is therefore read and overwritten repeatedly until the
+//! replica agrees with the majority. The cluster metadata marks the replica as incomplete first, which prevents its use
+//! as a transfer source even if this task dies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use planner::ids::PeerId;
+use planner::observed::Observed;
+use planner::repair::content::{self, Confirmed, ReplicaValues, Tally};
+use planner::repair::guard;
+use planner::repair::missing_writes::MissingData;
+use qdrant_api::PointId;
+
+use super::ranges::IdRange;
+use super::reader::PageReader;
+use super::saver::Saver;
+use super::{Replicas, digest, largest_read};
+use crate::config::RepairMode;
+use crate::events;
+use crate::qdrant::probe_commit;
+use crate::repair::saved_points::Reason;
+use crate::runtime::status::SharedState;
+
+/// How many times one page is overwritten before the repair fails.
+const ATTEMPTS: u32 = 5;
+/// How long to wait for the controller to mark a replica as incomplete.
+const MARK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What has become of the points in an id range.
+pub(super) struct Page {
+    pub ids: IdRange,
+    pub repaired: Tally,
+    /// The points that still differ.
+    pub still_differing: Tally,
+    /// Whether some points could not be compared.
+    is_changing: bool,
+    pub failure: Option<String>,
+}
+
+impl Page {
+    /// Why the page is not settled, unless the only reason is that points have no majority.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let changing = "points change between all reads, or a replica has pending writes or unoptimized points";
+        (self.failure.clone()).or_else(|| self.is_changing.then(|| changing.to_owned()))
+    }
+}
+
+/// Points with their digests on every replica.
+type Points<'a> = Vec<(&'a PointId, &'a ReplicaValues)>;
+
+#[derive(Default)]
+pub(super) struct PointRepairer {
+    saver: Saver,
+    last_failure: Option<String>,
+}
+
+impl PointRepairer {
+    /// Repairs the differing `points`, which are those of the range `ids`.
+    pub(crate) async fn repair_points(
+        &mut self,
+        reader: &mut PageReader,
+        replicas: &Replicas,
+        ids: IdRange,
+        mut points: Confirmed<PointId>,
+    ) -> Page {
+        let mut repaired = Tally::default();
+        let mut result = Ok(());
+        if reader.verifier.mode == RepairMode::Act && !points.differing.is_empty() {
+            result = (self.repair(reader, replicas, &ids, &mut points, &mut repaired)).await;
+        }
+        let left = reader.tally(&points);
+        let failure = (result.as_ref().err().or(left.as_ref().err()))
+            .map(|error| format!("the repair waits: {error:#}"));
+        if let Some(failure) = &failure
+            && self.last_failure.replace(failure.clone()).as_ref() != Some(failure)
+        {
+            let shard = &reader.shard;
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "Points of shard {shard} differ, and {failure}"
+            );
+        }
+        Page {
+            ids,
+            repaired,
+            still_differing: left.unwrap_or_default(),
+            is_changing: !points.changing.is_empty(),
+            failure,
+        }
+    }
+
+    /// Overwrites outvoted points and reads `ids` again into `points`, until only points without a majority differ.
+    async fn repair(
+        &mut self,
+        reader: &mut PageReader,
+        replicas: &Replicas,
+        ids: &IdRange,
+        points: &mut Confirmed<PointId>,
+        repaired: &mut Tally,
+    ) -> Result<()> {
+        let (mut attempts, mut written) = (0..ATTEMPTS, BTreeSet::new());
+        loop {
+            let witnesses = reader.witnesses()?;
+            let mut outvoted = BTreeMap::<_, Points<'_>>::new();
+            let mut undecided = BTreeMap::<_, Points<'_>>::new();
+            let mut tally = Tally::default();
+            for (id, values) in &points.differing {
+                let Some(majority) = content::vote(values, &witnesses) else {
+                    for peer in content::one_holder_of_each_value(values) {
+                        undecided.entry(peer).or_default().push((id, values));
+                    }
+                    continue;
+                };
+                for target in &majority.outvoted {
+                    let route = (majority.source, *target);
+                    outvoted.entry(route).or_default().push((id, values));
+                }
+                if written.insert(id.clone()) {
+                    tally.add(super::name(id), Some(&majority));
+                }
+            }
+            if outvoted.is_empty() && points.changing.is_disjoint(&written) {
+                // Any of these replicas may be lost before an operator decides.
+                for (peer, points) in undecided {
+                    (self.saver)
+                        .save(reader, replicas, (peer, Reason::NoMajority), &points)
+                        .await?;
+                }
+                return Ok(());
+            }
+            if attempts.next().is_none() {
+                bail!("points still differ after {ATTEMPTS} attempts");
+            }
+            for (route, points) in outvoted {
+                self.overwrite(reader, replicas, route, &points).await?;
+            }
+            repaired.merge(&tally);
+            *points = reader.confirm_all(replicas, ids).await?;
+        }
+    }
+
+    async fn overwrite(
+        &mut self,
+        reader: &PageReader,
+        replicas: &Replicas,
+        (source, target): (PeerId, PeerId),
+        points: &Points<'_>,
+    ) -> Result<()> {
+        let (verifier, shard) = (&reader.verifier, &reader.shard);
+        mark(reader, target).await?;
+        let saving = (target, Reason::Overwritten);
+        self.saver.save(reader, replicas, saving, points).await?;
+        let mut view = verifier.fresh_view().await?;
+        probe_commit(&verifier.client).await?;
+        view.can_commit = Observed::Known(true);
+        let saved =
+            (points.iter()).map(|(id, values)| (*values, self.saver.has(saving, id, values)));
+        guard::may_rewrite(&view, (shard, target), &reader.witnesses()?, saved)
+            .map_err(|refusal| anyhow!("{refusal}"))?;
+        let ids: Vec<_> = points.iter().map(|(id, _)| (*id).clone()).collect();
+        copy(reader, replicas, (source, target), &ids).await?;
+        tracing::warn!(
+            event = events::DIVERGENCE_REWRITTEN,
+            "Overwrote {} divergent points of shard {shard} on peer {target} with the majority's values",
+            ids.len()
+        );
+        Ok(())
+    }
+}
+
+/// Has the controller mark the replica on `target` as incomplete, and waits until it has.
+async fn mark(reader: &PageReader, target: PeerId) -> Result<()> {
+    let (findings, shard) = (&reader.verifier.findings, &reader.shard);
+    findings.mark(shard, [(target, Some(MissingData::Unclear))].into());
+    let is_marked = |shared_state: &SharedState| {
+        let cluster = shared_state.signals.controller.cluster.as_ref();
+        let replica = cluster.and_then(|it| it.view.shard(shard)?.replicas.get(&target));
+        replica.is_some_and(|replica| replica.missing_data.is_some())
+    };
+    let mut shared_state = findings.shared_state.subscribe();
+    let waited = tokio::time::timeout(MARK_TIMEOUT, shared_state.wait_for(is_marked)).await;
+    drop(waited.context("the controller has not marked the replica as incomplete")??);
+    Ok(())
+}
+
+/// Copies points from one replica to another, within the limits of strict mode.
+async fn copy(
+    reader: &PageReader,
+    replicas: &Replicas,
+    (source, target): (PeerId, PeerId),
+    mut ids: &[PointId],
+) -> Result<()> {
+    let (collection, shard) = (&reader.shard.collection.0, reader.shard.shard.0);
+    let source = reader.internal_client(replicas, source)?;
+    let target = reader.internal_client(replicas, target)?;
+    let rules = reader.rules(replicas).await?;
+    while !ids.is_empty() {
+        let start = Instant::now();
+        let most = ids.len().min(reader.batch()).min(rules.write_batch);
+        let read = |count| source.stored_points(collection, shard, ids.split_at(count).0);
+        let (count, points) = largest_read(most, read).await?;
+        // This process may have been frozen since the read.
+        ensure!(
+            start.elapsed() <= digest::TIMEOUT,
+            "timed out reading the points from the majority of replicas"
+        );
+        target.overwrite_points(collection, shard, &points).await?;
+        ids = ids.split_at(count).1;
+        tokio::time::sleep(rules.write_pause(count).max(rules.min_read_interval)).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! Loads every replica of a collection from a backup, through the tasks that hold them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use futures::future::join_all;
+use planner::backup::restore::disaster_recovery::ReplicaHolders;
+use planner::backup::restore::replicas::{self, LoadState, Loads};
+use planner::ids::PeerId;
+use planner::records::backup::FileEntry;
+use planner::repair::cluster_view::ClusterView;
+use qdrant_api::ClusterInfo;
+
+use super::collection::CollectionRestore;
+use super::context::RestoreContext;
+use super::loader::{self, LoadOrder, LoadRequest};
+use super::outcome::{StepError, StepResult, is_out_of_capacity};
+use super::retry::{GRACE_PERIOD, retry_briefly};
+use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
+
+/// How many times Qdrant may fail to load a replica before the backup file is checked for corruption.
+const TRIES: u32 = 3;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// Which task calls Qdrant to load a replica: the one that holds the replica, or the controller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    Holder,
+    /// The controller calls Qdrant if a replica is on a task that runs an older version. Such loads are not tracked, so
+    /// the collection's restore cannot be resumed.
+    Controller,
+}
+
+impl RestoreContext {
+    /// Sends `request` to the peer's replica loader. Returns `None` if the peer runs an older version without one.
+    async fn request_loads(
+        &self,
+        info: &ClusterInfo,
+        request: &LoadRequest,
+    ) -> Result<Option<Loads>> {
+        let peer = request.peer;
+        let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
+        let response =
+            self.prober
+                .post(host, loader::ROUTE, body, loader::LONG_POLL + GRACE_PERIOD);
+        let response = response
+            .await
+            .with_context(|| format!("peer {peer} is unreachable"))?;
+        let code = response.code();
+        let body = response.whole(MAX_RESPONSE_BYTES).await?;
+        let body = body.with_context(|| format!("the response of peer {peer} is too large"))?;
+        if code == 404 {
+            return Ok(None);
+        }
+        let text = String::from_utf8_lossy(&body);
+        ensure!(
+            code == 200,
+            "peer {peer} returns HTTP {code}: {}",
+            text.trim()
+        );
+        Ok(Some(serde_json::from_slice(&body)?))
+    }
+
+    async fn loads_on(
+        &self,
+        info: &ClusterInfo,
+        peer: PeerId,
+        uuid: &str,
+    ) -> Result<Option<Loads>> {
+        let request = LoadRequest {
+            peer,
+            uuid: uuid.to_owned(),
+            start: None,
+            wait_for: None,
+        };
+        self.request_loads(info, &request).await
+    }
+
+    /// The state of the collection's replica loads on each peer that responds.
+    pub(super) async fn load_reports(
+        &self,
+        view: &ClusterView,
+        uuid: &str,
+    ) -> StepResult<BTreeMap<PeerId, Loads>> {
+        let peers: Vec<_> = view
+            .peers
+            .keys()
+            .copied()
+            .filter(|peer| !view.is_dead(*peer))
+            .collect();
+        let info = self.info().await?;
+        let responses = join_all(peers.iter().map(|peer| self.loads_on(&info, *peer, uuid))).await;
+        let mut reports = BTreeMap::new();
+        for (peer, response) in peers.into_iter().zip(responses) {
+            match response {
+                Ok(loads) => drop(reports.insert(peer, loads.unwrap_or_default())),
+                Err(error) => {
+                    tracing::debug!(
+                        "Cannot read the shard restore status from peer {peer}: {error:#}"
+                    )
+                }
+            }
+        }
+        Ok(reports)
+    }
+}
+
+impl CollectionRestore<'_> {
+    /// Loads the replicas that are not loaded yet. All replicas of a shard get the same file.
+    pub(super) async fn load_replicas(
+        &self,
+        holders: &ReplicaHolders,
+        uuid: &str,
+    ) -> StepResult<()> {
+        let (context, info) = (self.context, self.context.info().await?);
+        let mut reports = BTreeMap::new();
+        for peer in holders.values().flatten() {
+            if !reports.contains_key(peer) {
+                let loads =
+                    retry_briefly(|| async { Ok(context.loads_on(&info, *peer, uuid).await?) });
+                reports.insert(*peer, loads.await?);
+            }
+        }
+        let caller = match reports.values().all(Option::is_some) {
+            true => Caller::Holder,
+            false if self.resumed.is_none() => Caller::Controller,
+            false => {
+                return Err(self.start_over(
+                    uuid,
+                    "a task that holds one of the replicas runs an older entrypoint \
+                version",
+                ));
+            }
+        };
+        let mut pending = Vec::new();
+        for file in &self.source.entry.files {
+            let peers = holders.get(&file.shard).into_iter().flatten();
+            for peer in peers.clone() {
+                let load = reports
+                    .get(peer)
+                    .and_then(|loads| loads.as_ref()?.get(&file.shard));
+                if load.is_none_or(|load| load.state != LoadState::Loaded) {
+                    pending.push((file, *peer));
+                    self.batch
+                        .progress
+                        .add_to_total(file.bytes, peers.clone().count());
+                }
+            }
+        }
+        let loads = pending
+            .iter()
+            .map(|(file, peer)| self.load(&info, file, *peer, uuid, caller));
+        let states = tokio::select! {
+            biased;
+            // The holders finish their running loads, and the next step resumes the collection, as after an election.
+            why = self.until_a_voter_dies(), if caller == Caller::Holder => return Err(why),
+            states = join_all(loads) => states,
+        };
+        for ((file, peer), state) in pending.iter().zip(states) {
+            let (shard, name) = (file.shard, self.source.name);
+            let explain =
+                |why| format!("cannot load shard {shard} of {name} on peer {peer}: {why}");
+            let why = match state {
+                Ok(LoadState::Loaded) => continue,
+                Ok(LoadState::Failed(why)) if is_out_of_capacity(&why) => {
+                    return Err(StepError::NoCapacity(explain(why)));
+                }
+                Ok(LoadState::Failed(why)) => {
+                    // Qdrant returns the same error for a corrupt file and for a failed download.
+                    context
+                        .verify_file(self.source.manifest, self.source.entry, file)
+                        .await?;
+                    why
+                }
+                Ok(LoadState::Unknown(why)) => why,
+                Ok(LoadState::Running) => "the shard is still being loaded".to_owned(),
+                Err(failed) => failed.into_message(),
+            };
+            return Err(StepError::Transient(explain(why)));
+        }
+        Ok(())
+    }
+
+    /// Returns once the loads must make way for repair to remove a dead voter.
+    async fn until_a_voter_dies(&self) -> StepError {
+        loop {
+            let now = self.context.dead_voters();
+            if let Err(why) = replicas::may_keep_loading(&self.batch.dead_voters, &now) {
+                return why.into();
+            }
+            if let Err(stopped) = self.context.next_iteration().await {
+                return stopped;
+            }
+        }
+    }
+
+    async fn load(
+        &self,
+        info: &ClusterInfo,
+        file: &FileEntry,
+        peer: PeerId,
+        uuid: &str,
+        caller: Caller,
+    ) -> StepResult<LoadState> {
+        let context = self.context;
+        let slots = self.batch.load_slots(peer);
+        let _slot = slots
+            .acquire()
+            .await
+            .context("an earlier request to this peer failed")?;
+        let order = LoadOrder {
+            term: self.baseline.term,
+            collection: self.source.name.clone(),
+            shard: file.shard,
+            file: self.source.path(context, file),
+            sha256: file.sha256.map(|hash| hash.to_string()),
+            bytes: file.bytes,
+        };
+        let mut tries = 0;
+        loop {
+            // A controller that was frozen must not overwrite what its successor has finished.
+            self.ensure_ours(uuid).await?;
+            let state = match caller {
+                Caller::Holder => {
+                    let state = self.load_through_holder(info, peer, uuid, &order).await;
+                    // On an error, fail this peer's queued loads too, so that repair can replace the peer sooner.
+                    state.inspect_err(|_| slots.close())?
+                }
+                Caller::Controller => {
+                    let control_port = SocketAddr::new(host_of_peer(info, peer)?, context.port);
+                    let qdrant = qdrant_of(&context.client, info, peer)?;
+                    order.run(&qdrant, control_port, context.key.as_ref()).await
+                }
+            };
+            tries += 1;
+            match state {
+                LoadState::Failed(why) if tries < TRIES && !is_out_of_capacity(&why) => {
+                    tracing::debug!(
+                        "Retrying shard {} of {}: {why}",
+                        file.shard,
+                        order.collection
+                    );
+                }
+                state => return Ok(state),
+            }
+        }
+    }
+
+    /// Asks the peer to load its replica, and polls until the load ends.
+    async fn load_through_holder(
+        &self,
+        info: &ClusterInfo,
+        peer: PeerId,
+        uuid: &str,
+        order: &LoadOrder,
+    ) -> StepResult<LoadState> {
+        let mut request = LoadRequest {
+            peer,
+            uuid: uuid.to_owned(),
+            start: Some(order.clone()),
+            wait_for: Some(order.shard),
+        };
+        loop {
+            let poll = || async { Ok(self.context.request_loads(info, &request).await?) };
+            let loads = retry_briefly(poll).await?;
+            let load = loads.and_then(|mut loads| loads.remove(&order.shard));
+            match load.filter(|load| load.file == order.file) {
+                Some(load) if load.state == LoadState::Running => request.start = None,
+                Some(load) => return Ok(load.state),
+                None => {
+                    return Err(anyhow!(
+                        "the task does not report a restore status for {}",
+                        order.file
+                    )
+                    .into());
+                }
+            }
+        }
+    }
+}

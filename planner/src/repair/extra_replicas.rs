@@ -1,0 +1,78 @@
+//! Tracks the extra replicas that remain when a peer comes back after the controller has replaced its replicas.
+//!
+//! Qdrant does not record why a shard has more replicas than its replication factor. Operators add replicas
+//! manually and give shard keys their own factor, so a surplus may be intentional. The controller therefore counts
+//! the extra replicas that it created and never drops more than that. It drops none until all replicas of the shard
+//! have been verified as identical, because the returning replica may have missed writes.
+
+use std::collections::BTreeMap;
+
+use crate::names::{CollectionName, ShardRef};
+use crate::repair::action::RepairAction;
+use crate::repair::cluster_view::{ClusterView, Peer};
+use crate::repair::missing_writes::ComparedReplicas;
+use crate::repair::shard_health::{ShardHealth, desired_replicas};
+
+pub use crate::repair::cluster_view::{ExtraReplicaCount, ExtraReplicas};
+
+/// Updates the counts of extra replicas after `action`, planned from `view`, was sent to Qdrant.
+pub fn record_action(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairAction) {
+    match action {
+        RepairAction::Replicate { shard, to, .. } => {
+            let Some(replica_set) = view.shard(shard) else {
+                return;
+            };
+            // A member's replica may recover, even if that member is dead or draining. Dropping it lowers the count again.
+            let holders = replica_set.replicas.keys();
+            let holders = holders.filter(|peer| view.peers.contains_key(peer));
+            if !replica_set.replicas.contains_key(to) && holders.count() >= desired(view, shard) {
+                extra.entry(shard.clone()).or_default().replicas += 1;
+            }
+        }
+        // Dropping any replica of the shard reduces its surplus by one, whoever created that replica.
+        RepairAction::DropReplica { shard, .. } => {
+            if let Some(extra) = extra.get_mut(shard) {
+                extra.replicas = extra.replicas.saturating_sub(1);
+            }
+        }
+        _ => {}
+    }
+    extra.retain(|_, extra| extra.replicas > 0);
+}
+
+/// Records the comparison results since the last iteration, and forgets extra replicas that were removed by other
+/// means. Counts for unreadable collections are unchanged.
+pub fn observe(
+    extra: &mut ExtraReplicas,
+    found: &BTreeMap<ShardRef, ComparedReplicas>,
+    view: &ClusterView,
+) {
+    let unread = |name: &CollectionName| match view.collections.known() {
+        Some(all) => all.get(name).is_some_and(|read| read.known().is_none()),
+        None => true,
+    };
+    extra.retain(|shard, extra| {
+        let replica_set = view.shard(shard);
+        let complete =
+            replica_set.is_some_and(|replica_set| ShardHealth::of(view, replica_set).is_complete());
+        extra.compare(complete, found.get(shard));
+        if !unread(&shard.collection) {
+            let listed = replica_set.map_or(0, |replica_set| replica_set.replicas.len());
+            extra.replicas = listed
+                .saturating_sub(desired(view, shard))
+                .min(extra.replicas);
+        }
+        extra.replicas > 0
+    });
+}
+
+/// The shard's desired replica count, assuming that all temporarily unavailable peers come back.
+fn desired(view: &ClusterView, shard: &ShardRef) -> usize {
+    let peers = view.peers.values().filter(|peer| may_stay(peer)).count();
+    let collection = view.collection(&shard.collection);
+    collection.map_or(0, |c| desired_replicas(c.replication_factor, peers))
+}
+
+fn may_stay(peer: &Peer) -> bool {
+    !peer.liveness.is_dead() && !peer.draining && !peer.details.is_stopping
+}
