@@ -7,7 +7,7 @@ Parameters:
  State: {Type: String,Description: 'Run or stop the cluster. Stopping makes a final backup, and running again restores it.',Default: running,AllowedValues: [running,stopped]}
  Tasks: {Type: String,Description: Number of tasks. Multiples of three best survive the loss of an Availability Zone.,Default: '6',AllowedValues: ['3','5','6','7','9','12','15','18','21','24','27','30']}
  Size: {Type: String,Description: vCPUs x GB of memory per task. Each shard has three replicas.,Default: '2x16',AllowedValues: ['1x8','2x8','2x16','4x30','8x60','16x120']}
- Disk: {Type: Number,Description: 'GiB of disk per task. Must hold its replicas, plus twice the largest shard for backup verification.',Default: 50,MinValue: 21,MaxValue: 200}
+ Disk: {Type: Number,Description: 'GiB of disk per task. Must hold its replicas, plus six times the largest shard for backup verification.',Default: 50,MinValue: 21,MaxValue: 200}
  VolumeSize: {Type: Number,Description: 'GiB of an EBS volume per task, which holds the replicas instead of Disk. 0 for none.',Default: 0,MinValue: 0,MaxValue: 16384}
  SubnetA: {Type: AWS::EC2::Subnet::Id,Description: 'Private subnet in zone 1. Needs a route to ECR, ECS, CloudWatch Logs and Secrets Manager.'}
  SubnetB: {Type: AWS::EC2::Subnet::Id,Description: Private subnet in zone 2.}

@@ -39,7 +39,7 @@ Parameters:
     AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
   Disk:
     Type: Number
-    Description: GiB of disk per task. Must hold its replicas, plus twice the largest shard for backup verification.
+    Description: GiB of disk per task. Must hold its replicas, plus six times the largest shard for backup verification.
     Default: 50
     MinValue: 21
     MaxValue: 200

@@ -44,7 +44,7 @@ pub struct LocalShard {
 /// The state that a task keeps from its last backup of a shard.
 #[derive(Clone)]
 pub(super) struct PreviousShardBackup {
-    read_complete: Instant,
+    last_full_read: Instant,
     /// A later upload has begun, and has not succeeded.
     is_superseded: bool,
     contents: Contents,
@@ -55,14 +55,14 @@ pub(super) struct PreviousShardBackup {
 
 impl PreviousShardBackup {
     pub(super) fn is_obsolete(&self) -> bool {
-        self.read_complete.elapsed() >= REMEMBERED_FOR
+        self.last_full_read.elapsed() >= REMEMBERED_FOR
     }
 
     /// Returns the state for a regular backup to build on, or `None` if that backup must read the whole shard: once a
     /// day, and after a failed upload. The state stays available to a final backup that interrupts the regular one.
     pub(super) fn for_regular_backup(&mut self) -> Option<Self> {
         let has_failed = std::mem::replace(&mut self.is_superseded, true);
-        (!has_failed && self.read_complete.elapsed() < TRUSTED_FOR).then(|| self.clone())
+        (!has_failed && self.last_full_read.elapsed() < TRUSTED_FOR).then(|| self.clone())
     }
 }
 
@@ -202,7 +202,9 @@ impl Increment {
             }
         };
         Ok(PreviousShardBackup {
-            read_complete: self.before.map_or_else(Instant::now, |it| it.read_complete),
+            last_full_read: self
+                .before
+                .map_or_else(Instant::now, |it| it.last_full_read),
             is_superseded: false,
             contents,
             rest,

@@ -87,3 +87,25 @@ fn replicas(shard: &Shard, nodes: &Index) -> Vec<Value> {
     };
     shard.replicas.iter().map(replica).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_is_not_shown_as_resharding() {
+        let status = crate::api::metrics::tests::controller(1);
+        let mut cluster = PlannedCluster::clone(&status.controller.cluster.unwrap());
+        let name = cluster
+            .view
+            .readable_collections()
+            .next()
+            .unwrap()
+            .0
+            .clone();
+        cluster.view.mark_restoring(&name);
+        let shown = &of(&cluster, &Index::new())["collections"][0];
+        assert_eq!(shown["restoring"], true);
+        assert_eq!(shown["resharding"], false);
+    }
+}

@@ -80,8 +80,7 @@ function backupView({ id, details, error }) {
     );
     return [title, problem];
   }
-  if (!details)
-    return [title, soft('Reading the backup…')];
+  if (!details) return [title, soft('Reading the backup…')];
   const { pin } = details;
   const actions = [
     actionButton('Verify', () => verifyAction(details)),

@@ -61,7 +61,10 @@ function shardCell({ shard, replicas, degraded, served }, caption) {
  * @param {Collection} collection
  * @param {Overview} overview
  */
-function collectionRow({ name, unknown, factor = 0, shards = [], transfers = [], resharding, restoring }, { cluster, nodes }) {
+function collectionRow(
+  { name, unknown, factor = 0, shards = [], transfers = [], resharding, restoring },
+  { cluster, nodes },
+) {
   if (unknown) {
     return { urgency: 1, make: () => div('collection', el('h3', null, name), soft(`status unavailable: ${unknown}`)) };
   }
